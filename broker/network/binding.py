@@ -45,9 +45,20 @@ async def bind(
             server = await create_server(address)
         return server
     except OSError as error:
-        raise OSError(
-            error.errno, f"listener {name} cannot listen on {host_and_port(host or '0.0.0.0', port)}: {_problem(error)}"
-        ) from error
+        raise cannot_listen(name, host, port, error) from error
+
+
+async def start_serving(server: asyncio.Server) -> None:
+    """Accept connections. Raises OSError if another process has begun to listen on the port since `bind`."""
+    await server.start_serving()
+    if any(each.fileno() < 0 for each in server.sockets):  # uvloop raises nothing, and closes the socket
+        raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
+
+
+def cannot_listen(name: str, host: str, port: int, error: OSError) -> OSError:
+    """The error of a listener, with an explanation for the user."""
+    address = host_and_port(host or "0.0.0.0", port)
+    return OSError(error.errno, f"listener {name} cannot listen on {address}: {_problem(error)}")
 
 
 async def _other_address(host: str, port: int, error: OSError, loop: asyncio.AbstractEventLoop) -> str:

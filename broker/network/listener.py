@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from operator import itemgetter
 
-from millstream.broker.network.binding import bind
+from millstream.broker.network.binding import bind, cannot_listen, start_serving
 from millstream.broker.network.connection import Connection
 from millstream.broker.network.dispatch import Dispatcher
 from millstream.broker.network.login import Login, Logins
@@ -123,10 +123,13 @@ class Listener:
     async def start(self) -> None:
         assert self._server is not None, "bind comes first"
         self._dispatcher.quotas.subscribe(self._quotas_changed)
-        if self._acceptor is None:
-            await self._server.start_serving()
-        else:
-            self._acceptor.start(self._server.sockets, BACKLOG)
+        try:
+            if self._acceptor is None:
+                await start_serving(self._server)
+            else:
+                self._acceptor.start(self._server.sockets, BACKLOG)
+        except OSError as error:
+            raise cannot_listen(self.name, self.host, self.port, error) from error
         self._schedule_idle_check()
 
     async def stop(self) -> None:

@@ -14,11 +14,12 @@ from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.network import Dispatcher, Listener
 from millstream.broker.platform.clock import SystemClock
+from millstream.broker.platform.ports import CAN_STAY_BOUND
 
 LOOPS = pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
 
 
-async def started(host: str) -> Listener:
+async def bound(host: str) -> Listener:
     loop = asyncio.get_running_loop()
     dispatcher = Dispatcher(
         {},
@@ -30,6 +31,11 @@ async def started(host: str) -> Listener:
     )
     listener = Listener("PLAINTEXT", host, 0, dispatcher=dispatcher, limits=LIMITS, loop=loop)
     await listener.bind()
+    return listener
+
+
+async def started(host: str) -> Listener:
+    listener = await bound(host)
     await listener.start()
     return listener
 
@@ -102,3 +108,16 @@ def test_accepted_connections_have_keepalive(new_loop: NewLoop) -> None:
 
     with asyncio.Runner(loop_factory=new_loop) as runner:
         runner.run(run())
+
+
+@LOOPS
+@pytest.mark.skipif(not CAN_STAY_BOUND, reason="only Linux lets two sockets bind one port")
+def test_start_fails_when_another_socket_listens_since_the_bind(new_loop):
+    async def scenario():
+        listener = await bound("127.0.0.1")
+        with socket.create_server(("127.0.0.1", listener.port)), pytest.raises(OSError, match="uses this port"):
+            await listener.start()
+        await listener.stop()
+
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        runner.run(scenario())

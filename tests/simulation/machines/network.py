@@ -50,6 +50,9 @@ class SimulatedServer:
     def getsockname(self) -> tuple[str, int]:
         return self.process.machine.name, self.port
 
+    def fileno(self) -> int:
+        return 0
+
     def setsockopt(self, level: int, option: int, value: int) -> None:
         """Options have no effect, as behind a proxy."""
 
