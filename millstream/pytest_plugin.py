@@ -52,6 +52,8 @@ MARK_PARAMETERS: Mapping[str, Mapping[str, Any]] = {
         "restore": str | os.PathLike | None,
         "setup": str | os.PathLike | None,
         "shared_settings": bool,
+        "port": int | None,
+        "secure": bool,
     },
     "millstream_reset": {"enabled": bool, "keep_topics": bool},
 }
@@ -61,6 +63,8 @@ OWN_SETTING = re.compile(r".*\.port|(advertised\.)?listeners|log\.dirs?|(node|br
 # The environment at the start of pytest. Tests may change it before a fixture starts.
 _environment = pytest.StashKey[Mapping[str, str]]()
 _failed = pytest.StashKey[bool]()
+# The `client_settings` of the shared node, if the plugin has started it.
+_client_settings = pytest.StashKey[Mapping[str, str]]()
 # Only exists if the shared node has started, and tests reset it.
 _fixture_topics: pytest.StashKey[FixtureTopics] = pytest.StashKey()
 
@@ -75,6 +79,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     about = "Set-up file with the topics, groups and more that the tests begin with."
     parser.getgroup("millstream").addoption("--millstream-setup", metavar="FILE", help=about)
     parser.addini("millstream_setup", about)
+    about = "Port of the shared node, for applications with a fixed address. Default: any free port."
+    parser.getgroup("millstream").addoption("--millstream-port", metavar="PORT", type=int, help=about)
+    parser.addini("millstream_port", about)
+    about = "Give the shared node TLS and a login. Clients get their settings from millstream.client_settings."
+    parser.getgroup("millstream").addoption("--millstream-secure", action="store_true", help=about)
+    parser.addini("millstream_secure", about, type="bool")
     about = "Return the shared node to its set-up file before each test that uses the node."
     parser.getgroup("millstream").addoption("--millstream-reset", action="store_true", help=about)
     parser.addini("millstream_reset", about, type="bool")
@@ -87,8 +97,8 @@ def pytest_configure(config: pytest.Config) -> None:
     config.stash[_environment] = dict(os.environ)
     for marker in (
         "kafka_topic(partitions=1, replication_factor=-1, configs={}): the topic of the fixture kafka_topic",
-        "millstream_cluster(nodes=3, settings={}, restore=None, setup=None, shared_settings=None): the cluster of "
-        "that fixture",
+        "millstream_cluster(nodes=3, settings={}, restore=None, setup=None, shared_settings=None, port=None, "
+        "secure=False): the cluster of that fixture",
         "millstream_reset(enabled=True, keep_topics=False): return the shared node to its set-up file before the test",
     ):
         config.addinivalue_line("markers", marker)
@@ -173,31 +183,63 @@ def millstream_setup(pytestconfig: pytest.Config) -> str | os.PathLike[str] | No
 
 
 @pytest.fixture(scope="session")
+def millstream_port(pytestconfig: pytest.Config) -> int | None:
+    """The port of the shared node: from --millstream-port, or from millstream_port in pytest's settings."""
+    option = pytestconfig.getoption("--millstream-port")
+    return int((pytestconfig.getini("millstream_port") or 0) if option is None else option) or None
+
+
+@pytest.fixture(scope="session")
+def millstream_secure(pytestconfig: pytest.Config) -> bool:
+    """Whether the shared node has TLS and a login: from --millstream-secure, or millstream_secure in the settings."""
+    return _is_on(pytestconfig, "millstream_secure")
+
+
+@pytest.fixture(scope="session")
 def millstream(
     request: pytest.FixtureRequest,
     tmp_path_factory: pytest.TempPathFactory,
     millstream_settings: Mapping[str, object],
     millstream_backup: str | os.PathLike[str] | None,
     millstream_setup: str | os.PathLike[str] | None,
+    millstream_port: int | None,
+    millstream_secure: bool,
 ) -> Iterator[ClusterClient]:
     """One node that all tests share, or the running cluster that --millstream-bootstrap names."""
-    from millstream.broker.tools.testing import Cluster
+    from millstream.broker.tools.testing import Cluster, ClusterError
 
     bootstrap = request.config.getoption("--millstream-bootstrap")
     if bootstrap:
-        if millstream_backup is not None:
-            _warn(f"millstream_backup cannot apply, because the cluster at {bootstrap} is already running")
+        ignored = {
+            "millstream_backup": millstream_backup is not None,
+            "millstream_port": millstream_port and not bootstrap.partition(",")[0].endswith(f":{millstream_port}"),
+            "millstream_secure": millstream_secure,
+        }
+        for name in filter(ignored.get, ignored):
+            _warn(f"{name} cannot apply, because the cluster at {bootstrap} is already running")
         with _running_cluster(request.config, bootstrap, millstream_settings, millstream_setup) as client:
             if millstream_setup is not None:
                 from millstream.broker.tools.testing.running_setup import apply_to_running
 
-                apply_to_running(millstream_setup, bootstrap, client.schema_registry)
+                apply_to_running(millstream_setup, client.bootstrap, client.schema_registry)
             yield client
         return
     directory = tmp_path_factory.mktemp("millstream")
     cluster = Cluster(
-        settings=millstream_settings, directory=directory, restore=millstream_backup, setup=millstream_setup
+        settings=millstream_settings,
+        directory=directory,
+        restore=millstream_backup,
+        setup=millstream_setup,
+        port=millstream_port,
+        secure=millstream_secure,
     )
+    try:
+        cluster.start()
+    except ClusterError as error:
+        if millstream_port and _worker_count(request.config) > 1:
+            error.add_note("Each worker starts a node, but only one can have the port: run pytest without -n.")
+        raise
+    request.config.stash[_client_settings] = cluster.client_settings
     with cluster:
         yield cluster
     if not request.session.testsfailed:
@@ -211,10 +253,12 @@ def kafka_bootstrap(millstream: ClusterClient) -> str:
 
 
 @pytest.fixture(scope="session")
-def _kafka(kafka_bootstrap: str) -> Iterator[ClusterClient]:
+def _kafka(kafka_bootstrap: str, pytestconfig: pytest.Config) -> Iterator[ClusterClient]:
     from millstream.broker.tools.testing import ClusterClient
 
-    client = ClusterClient(kafka_bootstrap)
+    login = dict(pytestconfig.stash.get(_client_settings, {}))
+    is_shared = login.pop("bootstrap.servers", None) == kafka_bootstrap
+    client = ClusterClient(kafka_bootstrap, login=login if is_shared else None)
     yield client
     client.close()
 

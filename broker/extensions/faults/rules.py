@@ -42,10 +42,13 @@ def address_file(node_id: int) -> str:
 class ResetOptions(msgspec.Struct, frozen=True, kw_only=True):
     """What a reset keeps or restores.
 
-    `setup_file` adds to the nodes' own set-up. It is the file that pytest has applied to a running cluster."""
+    `setup_file` adds to the nodes' own set-up. It is the file that pytest has applied to a running cluster.
+    `passwords` are those of the users that were created with a secure cluster, for this SCRAM `mechanism`."""
 
     keep_topics: bool = False
     setup_file: str | None = None
+    passwords: dict[str, str] = msgspec.field(default_factory=dict)
+    mechanism: str = ""
 
 
 class InvalidRule(Exception):

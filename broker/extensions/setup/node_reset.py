@@ -35,6 +35,7 @@ from millstream.broker.extensions.faults.rules import ResetOptions
 from millstream.broker.extensions.schemas.resetting import decide_reset
 from millstream.broker.extensions.setup import Setup, SetupError, emptying, read_setup, removing
 from millstream.broker.extensions.setup.applying import apply_with, write_records_again
+from millstream.broker.extensions.setup.description import Place, User
 from millstream.broker.extensions.setup.node_checks import StartSetup
 from millstream.broker.extensions.setup.node_setup import is_stored_password
 from millstream.broker.extensions.setup.own_client import OwnClient, OwnConnections, OwnRegistry
@@ -94,7 +95,7 @@ class NodeReset:
             case "hold":
                 if not (options.keep_topics or self._services.config.delete_topic_enable):
                     raise ClientError("a reset deletes all topics, so remove the setting delete.topic.enable=false")
-                self._setup = self._start_setup | (read_setup(options.setup_file) if options.setup_file else Setup())
+                self._setup = _with_options(self._start_setup, options)
             case "settings":
                 await self._wait_until(_has_all_brokers, "a broker has not joined the cluster again")
                 await self._with_client(self._reset_settings)
@@ -198,6 +199,13 @@ class NodeReset:
                     await self._changed.wait()
         except TimeoutError:
             raise _Disturbed(otherwise) from None
+
+
+def _with_options(setup: Setup, options: ResetOptions) -> Setup:
+    """The set-up that a reset returns to. Raises SetupError."""
+    place = Place("the secure cluster")
+    users = {name: User(place, name, password, [options.mechanism]) for name, password in options.passwords.items()}
+    return Setup(users=users) | setup | (read_setup(options.setup_file) if options.setup_file else Setup())
 
 
 def _may_pass(error: Exception) -> bool:

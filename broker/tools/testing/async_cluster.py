@@ -67,12 +67,24 @@ class AsyncCluster:
         directory: str | Path | None = None,
         restore: str | PathLike[str] | None = None,
         setup: str | PathLike[str] | None = None,
+        port: int | None = None,
+        secure: bool = False,
     ) -> None:
-        self.cluster = Cluster(nodes, settings=settings, directory=directory, restore=restore, setup=setup)
+        self.cluster = Cluster(
+            nodes, settings=settings, directory=directory, restore=restore, setup=setup, port=port, secure=secure
+        )
 
     @property
     def bootstrap(self) -> str:
         return self.cluster.bootstrap
+
+    @property
+    def client_settings(self) -> dict[str, str]:
+        return self.cluster.client_settings
+
+    @property
+    def command_config(self) -> Path | None:
+        return self.cluster.command_config
 
     @property
     def nodes(self) -> list[int]:

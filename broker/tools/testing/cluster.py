@@ -43,6 +43,11 @@ class Cluster(ClusterClient):
     node has a replica of every partition. The backup does not change.
 
     `setup` is a set-up file with topics, groups and more. Each node applies it whenever it starts.
+
+    `port` is that of node 1, and the other nodes use the ports after it. By default, all get free ports.
+
+    With `secure`, clients need TLS and a login, as after `millstream cluster start --secure`. `client_settings` has
+    their settings for librdkafka. The file `command_config` has them for Java and for the command `millstream`.
     """
 
     def __init__(
@@ -53,9 +58,16 @@ class Cluster(ClusterClient):
         directory: str | Path | None = None,
         restore: str | PathLike[str] | None = None,
         setup: str | PathLike[str] | None = None,
+        port: int | None = None,
+        secure: bool = False,
     ) -> None:
         super().__init__(bootstrap="")
         self._node_count = nodes
+        self._port = int(port or 0)
+        self._is_secure = bool(secure)
+        self.command_config: Path | None = None
+        # The passwords of a secure cluster's own users, by name.
+        self._passwords: dict[str, str] = {}
         self._settings = setting_texts(settings)
         if setup is not None:
             path = Path(setup).absolute()
@@ -67,6 +79,7 @@ class Cluster(ClusterClient):
         self.directory = Path(directory).absolute() if directory is not None else Path()
         self._host: HostProcess | None = None
         self._running: set[int] = set()
+        self._needs_other_login = False
 
     # --- nodes -------------------------------------------------------------------------------------------------
 
@@ -121,7 +134,9 @@ class Cluster(ClusterClient):
 
         if self._restore is not None:
             raise ClusterError("a reset would delete the data of the backup: start a new cluster for each test instead")
-        options = ResetOptions(keep_topics=bool(keep_topics))
+        options = ResetOptions(
+            keep_topics=bool(keep_topics), passwords=self._passwords, mechanism=self._login.get("sasl.mechanism", "")
+        )
         with self._lock:
             self.clear_faults()
             self.resume()
@@ -221,6 +236,11 @@ class Cluster(ClusterClient):
     def _serving_addresses(self) -> str:
         if not (running := self._running_nodes()):
             raise ClusterError(NOT_STARTED)
+        if self._needs_other_login:
+            raise ClusterError(
+                f"this method has no login for the listener at {self.bootstrap}: add a PLAINTEXT listener to the "
+                "setting listeners, or use secure=True without that setting"
+            )
         every = zip(self.nodes, self.bootstrap.split(","), strict=True)
         return ",".join(address for node, address in every if node in running)
 
@@ -275,6 +295,10 @@ class Cluster(ClusterClient):
         return self._host is not None
 
     def _open(self) -> None:
+        if "port" in self._settings:
+            raise ClusterError("port is not a broker setting: use Cluster(port=...), or pytest's --millstream-port")
+        if self._is_secure and self._restore is not None:
+            raise ClusterError("secure cannot be used with restore, because its users are created with a new cluster")
         if self._is_temporary:
             self.directory = Path(tempfile.mkdtemp(prefix="millstream-"))
         self.directory.mkdir(parents=True, exist_ok=True)
@@ -289,6 +313,8 @@ class Cluster(ClusterClient):
             settings=settings,
             is_temporary=self._is_temporary,
             restore=self._restore,
+            port=self._port,
+            is_secure=self._is_secure,
         )
         try:
             answer = host.answer()
@@ -299,6 +325,9 @@ class Cluster(ClusterClient):
                 shutil.rmtree(self.directory, ignore_errors=True)
             raise
         self._host = host
+        if "login" in answer:
+            self._login, self._passwords = answer["login"], answer["passwords"]
+            self.command_config = Path(answer["command_config"])
         for text in answer["warnings"]:
             warn(text)
 
@@ -322,4 +351,5 @@ class Cluster(ClusterClient):
         # Import the client now, so that the time for it overlaps with the start of the nodes.
         import millstream.broker.client.topics  # noqa: F401
 
-        self._running = set(self._host.answer()["serving"])
+        answer = self._host.answer()
+        self._running, self._needs_other_login = set(answer["serving"]), answer["needs_other_login"]

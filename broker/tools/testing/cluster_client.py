@@ -25,6 +25,7 @@ from millstream.broker.tools.testing.host_process import ClusterError
 if TYPE_CHECKING:
     from millstream.broker.client.client import Client
     from millstream.broker.client.registry import RegistryClient
+    from millstream.broker.security.client import ClientSecurity
     from millstream.broker.tools.testing.stored_record import StoredRecord
     from millstream.protocol.messages.metadata import MetadataResponsePartition
 
@@ -40,13 +41,20 @@ POLL_S_MIN, POLL_S_MAX = 0.001, 0.02
 class ClusterClient:
     """Topics, records and groups of the cluster at `bootstrap`. Methods may be called from any thread."""
 
-    def __init__(self, bootstrap: str, schema_registry: str = "") -> None:
+    def __init__(self, bootstrap: str, schema_registry: str = "", *, login: Mapping[str, str] | None = None) -> None:
+        """`login` has librdkafka's settings for TLS and SASL."""
+        self._login = dict(login or {})
         self.bootstrap = bootstrap
         # The URLs of the schema registry on each node, if `schema.registry.enable` is set. Otherwise empty.
         self.schema_registry = schema_registry
         self._client: Client | None = None
         # One request at a time.
         self._lock = threading.RLock()
+
+    @property
+    def client_settings(self) -> dict[str, str]:
+        """A new dict with all that a librdkafka client needs to connect: `Producer(cluster.client_settings)`."""
+        return {"bootstrap.servers": self.bootstrap, **self._login}
 
     def close(self) -> None:
         """Close the connections."""
@@ -274,8 +282,17 @@ class ClusterClient:
 
         with self._lock:
             if self._client is None:
-                self._client = Client(Bootstrap(parse_addresses(self._serving_addresses()), WAIT_TIMEOUT_S))
+                self._client = Client(
+                    Bootstrap(parse_addresses(self._serving_addresses()), WAIT_TIMEOUT_S, self._security())
+                )
             return action(self._client)
+
+    def _security(self) -> ClientSecurity | None:
+        if not self._login:
+            return None
+        from millstream.broker.security.client_config import with_librdkafka_settings
+
+        return with_librdkafka_settings(None, self._login)
 
     def _decoded(self, topic: str, records: list[StoredRecord]) -> list[StoredRecord]:
         from millstream.broker.tools.testing.schema_records import decode_records
@@ -290,7 +307,10 @@ class ClusterClient:
                 'encode and decode need a schema registry: add "schema.registry.enable": True to the settings, or set '
                 "SCHEMA_REGISTRY_URL for a cluster that is already running"
             )
-        return RegistryClient(self._serving_registries(), timeout_s=WAIT_TIMEOUT_S, tls=None)
+        tls, login = None, ""
+        if (security := self._security()) is not None:
+            tls, login = security.context, f"{self._login['sasl.username']}:{self._login['sasl.password']}"
+        return RegistryClient(self._serving_registries(), timeout_s=WAIT_TIMEOUT_S, tls=tls, login=login)
 
     def _serving_registries(self) -> str:
         return self.schema_registry

@@ -5,7 +5,7 @@ It loads the program once and forks the nodes, so a node starts in a few millise
 Every line of standard input is a request of cli/cluster/control_requests.py, or one of those below. Each one is
 answered with a line on standard output, which repeats its `id`.
 
-    {"nodes": 3, "directory": "/tmp/x", "settings": {}, "is_temporary": true,
+    {"nodes": 3, "directory": "/tmp/x", "settings": {}, "is_temporary": true, "port": 0, "is_secure": false,
      "restore": null, "owner": 4711}      the first line; a backup, if any, and the process id of the test
     {"command": "keep"}                   do not delete the data at the end
 
@@ -45,7 +45,13 @@ def main() -> None:
     directory = Path(first["directory"])
     try:
         cluster = LocalCluster(
-            directory, node_count=first["nodes"], first_port=0, settings=first["settings"], interrupt=STDIN
+            directory,
+            node_count=first["nodes"],
+            first_port=first["port"],
+            settings=first["settings"],
+            interrupt=STDIN,
+            is_secure=first["is_secure"],
+            is_for_tests=True,
         )
         if first["restore"] is not None:
             _restore(first["restore"], directory, cluster)
@@ -53,7 +59,7 @@ def main() -> None:
         _write(answers, {"id": first["id"], "error": str(error)})
         return
     addresses = {"bootstrap": cluster.bootstrap, "schema_registry": cluster.schema_registry}
-    _write(answers, {"id": first["id"], **addresses, "warnings": cluster.warnings})
+    _write(answers, {"id": first["id"], **addresses, **_logins(cluster), "warnings": cluster.warnings})
     import millstream.broker.node.process  # noqa: F401 - loaded once, before the nodes are forked
 
     requests = ClusterRequests(cluster, first["settings"])
@@ -74,6 +80,17 @@ def main() -> None:
         if is_temporary:
             shutil.rmtree(directory, ignore_errors=True)
     os._exit(0)  # at once: destroying all objects takes longer than starting a node
+
+
+def _logins(cluster: LocalCluster) -> dict[str, object]:
+    """What the test must know about a secure cluster."""
+    if (security := cluster.security) is None:
+        return {}
+    return {
+        "login": security.librdkafka_settings,
+        "command_config": str(security.client_settings),
+        "passwords": dict(security.passwords),
+    }
 
 
 def _restore(backup: str, directory: Path, cluster: LocalCluster) -> None:

@@ -31,6 +31,8 @@ class HostProcess:
         settings: Mapping[str, str],
         is_temporary: bool,
         restore: Path | None = None,
+        port: int = 0,
+        is_secure: bool = False,
     ) -> None:
         if sys.platform == "win32":
             raise ClusterError("Millstream does not run on Windows itself: use WSL or Docker")
@@ -46,6 +48,8 @@ class HostProcess:
             settings=dict(settings),
             is_temporary=is_temporary,
             restore=None if restore is None else str(restore),
+            port=port,
+            is_secure=is_secure,
         )
 
     def send(self, **command: object) -> None:

@@ -28,6 +28,7 @@ class SurroundingCluster(Cluster):
         found = _ask_cluster(Path(directory), command="describe")
         super().__init__(len(found["nodes"]), directory=directory)
         self.bootstrap, self.schema_registry = found["bootstrap"], found["schema_registry"]
+        self._first_bootstrap = found.get("first_bootstrap")
         # The set-up file that the tests have applied, and the number of pytest's workers that share the cluster.
         self.setup_file: str | None = None
         self.worker_count = 1
@@ -36,7 +37,7 @@ class SurroundingCluster(Cluster):
     def at(cls, bootstrap: str, directory: str | None) -> Self | None:
         """The cluster in `directory`, if it runs for tests and has this address."""
         with suppress(ClusterError):
-            if directory and (cluster := cls(directory)).bootstrap == bootstrap:
+            if directory and bootstrap in ((cluster := cls(directory)).bootstrap, cluster._first_bootstrap):
                 return cluster
         return None
 
@@ -45,7 +46,8 @@ class SurroundingCluster(Cluster):
         """Give the nodes these settings until the block ends. Stopped and paused nodes stay as they are."""
         texts = setting_texts(settings)
         found = _ask_cluster(self.directory, command="configure", settings=texts, pid=os.getpid())
-        self.schema_registry = found["schema_registry"]
+        self.bootstrap, self.schema_registry = found["bootstrap"], found["schema_registry"]
+        self._needs_other_login = found.get("needs_other_login", False)
         if overruled := found["overruled"]:
             warn(f"`millstream cluster run` overrules {', '.join(overruled)} of millstream_settings")
         for node in found.get("outdated", ()):  # `cluster run` of 0.8.0 does not report them

@@ -295,6 +295,15 @@ def _print_ready(cluster: LocalCluster, data: Path, commands: str) -> None:
 def run(
     command: Annotated[list[str], typer.Argument(metavar="COMMAND", help="The command and its arguments.")],
     nodes: Annotated[int, typer.Option("--nodes", "-n", min=1, max=99, help="Number of nodes.")] = 1,
+    port: Annotated[
+        int,
+        typer.Option(
+            "--port",
+            min=0,
+            max=65535,
+            help="Port of the first broker. The other brokers use the ports after it. 0 means any free ports.",
+        ),
+    ] = 0,
     settings: Annotated[
         list[str] | None,
         typer.Option("--set", "-s", metavar="KEY=VALUE", help="A setting for every node. Can be repeated."),
@@ -310,12 +319,13 @@ def run(
     Examples:
       millstream cluster run --setup millstream.yaml -- npm test
       millstream cluster run --nodes 3 -- mvn -q test
+      millstream cluster run --port 9092 -- go test -count=1 ./...
     """
     # Imported before the nodes are forked, so that it is loaded once for all of them.
     import millstream.broker.node.node  # noqa: F401
     from millstream.broker.tools.cli.cluster.main_loops import run_with_cluster
 
-    raise typer.Exit(run_with_cluster(command, nodes=nodes, settings=_node_settings(settings, setup)))
+    raise typer.Exit(run_with_cluster(command, nodes=nodes, port=port, settings=_node_settings(settings, setup)))
 
 
 @app.command("reset")

@@ -28,6 +28,8 @@ class ClusterRequests:
     def __init__(self, cluster: LocalCluster, fixed: Mapping[str, str]) -> None:
         self._cluster = cluster
         self._fixed = fixed
+        # The address in the environment of the tests. `configure` with `listeners` changes the present one.
+        self._first_bootstrap = cluster.bootstrap
         # The processes between `configure` and `release`, such as the workers of pytest-xdist.
         self._user_pids: set[int] = set()
 
@@ -39,6 +41,8 @@ class ClusterRequests:
             return {"error": str(error)}
         return {
             "bootstrap": cluster.bootstrap,
+            "first_bootstrap": self._first_bootstrap,
+            "needs_other_login": cluster.needs_other_login,
             "schema_registry": cluster.schema_registry,
             "nodes": cluster.node_ids,
             "serving": list(filter(cluster.is_serving, cluster.node_ids)),

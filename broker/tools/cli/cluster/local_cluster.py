@@ -31,10 +31,13 @@ from typing import TYPE_CHECKING
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import BrokerConfig, ConfigError
+from millstream.broker.config.listeners import Listener
 from millstream.broker.config.node_settings import SETUP_FILE
 from millstream.broker.config.properties import escape_value, read_properties_file
+from millstream.broker.hosts import PORT_MAX
 from millstream.broker.platform.data_directory import write_private
 from millstream.broker.platform.program_files import has_program_changed
+from millstream.broker.tools.cli.cluster.local_listeners import address_of, bootstrap_listener, with_reserved_port
 from millstream.broker.tools.cli.cluster.local_ports import HttpPorts, ReservedPorts, chosen_http_ports
 from millstream.broker.tools.cli.node_log import log_to_stderr
 from millstream.broker.tools.cli.output import counted, os_error_text
@@ -76,6 +79,7 @@ class LocalCluster:
     """Starts, stops and pauses the nodes.
 
     `first_port` 0 means any free ports. An existing `directory` keeps its ports; `first_port` is then ignored.
+    If `is_for_tests`, `first_port` is never ignored, and only the brokers count from it. All other ports are free ones.
     If `is_secure`, the cluster has TLS and logins, with certificates and users in `directory`. If `has_console`, each
     node has a console. Raises ConfigError or ClientError before anything in `directory` has changed.
     `interrupt` is a file descriptor. When it becomes readable, `start` stops waiting and raises Interrupted.
@@ -91,6 +95,7 @@ class LocalCluster:
         interrupt: int | None = None,
         is_secure: bool = False,
         has_console: bool = False,
+        is_for_tests: bool = False,
     ) -> None:
         self.directory = directory
         self._interrupts = [] if interrupt is None else [interrupt]
@@ -99,11 +104,14 @@ class LocalCluster:
         self._paused: set[int] = set()
         # The value of `_settings` at the last start of each node.
         self._started_with: dict[int, Mapping[str, str]] = {}
+        self._required_port = first_port if is_for_tests else 0
+        # The listener that `bootstrap` names, if the settings have `listeners`.
+        self._listener: Listener | None = None
         self._reserved = ReservedPorts(chosen_http_ports(settings, node_count))
         try:
-            self.plan = _plan(directory, node_count, first_port, self._reserved)
+            self.plan = _plan(directory, node_count, first_port, self._reserved, is_for_tests=is_for_tests)
             self.security = self._security(is_secure=is_secure)
-            config = BrokerConfig.from_properties(self._settings_of(self.plan[0]))
+            config = self._apply_settings()
             # What the nodes will log about their settings and their set-up.
             self.warnings = list(config.warnings)
             if config.setup_file or config.create_topics:
@@ -112,8 +120,9 @@ class LocalCluster:
 
                 metadata = None if self._has_data(self.plan[0]) else EMPTY_IMAGE
                 self.warnings += checked_setup(config, metadata=metadata, brokers_max=node_count).warnings
+            uses_usual_ports = bool(first_port) and not is_for_tests
             self._http_ports = HttpPorts(
-                self._reserved, node_count=node_count, uses_usual_ports=bool(first_port), has_console=has_console
+                self._reserved, node_count=node_count, uses_usual_ports=uses_usual_ports, has_console=has_console
             )
             self._http_ports.reserve_for(config, settings.keys())
         except BaseException:
@@ -123,7 +132,18 @@ class LocalCluster:
 
     @property
     def bootstrap(self) -> str:
+        if self._listener is not None:
+            return ",".join(address_of(self._listener, node.client_port) for node in self.plan)
         return ",".join(f"127.0.0.1:{node.client_port}" for node in self.plan)
+
+    @property
+    def needs_other_login(self) -> bool:
+        """Whether `bootstrap` needs TLS or a login that only the author of the settings knows."""
+        return self._listener is not None and self._listener.security_protocol != self._own_protocol
+
+    @property
+    def _own_protocol(self) -> str:
+        return "PLAINTEXT" if self.security is None else "SASL_SSL"
 
     @property
     def schema_registry(self) -> str:
@@ -237,7 +257,16 @@ class LocalCluster:
 
     def _use_settings(self, settings: dict[str, str]) -> None:
         self._settings = settings
-        self._http_ports.reserve_for(BrokerConfig.from_properties(self._settings_of(self.plan[0])), settings.keys())
+        self._http_ports.reserve_for(self._apply_settings(), settings.keys())
+
+    def _apply_settings(self) -> BrokerConfig:
+        """Choose the listener for `bootstrap`. Returns the configuration of the first node. Raises ConfigError."""
+        self._listener = None
+        config = BrokerConfig.from_properties(self._settings_of(self.plan[0]))
+        if "listeners" in self._settings and config.listeners:
+            protocol, port = self._own_protocol, self._required_port
+            self._listener = bootstrap_listener(config, node_count=len(self.plan), protocol=protocol, port=port)
+        return config
 
     def _restart(self, node_ids: Sequence[int]) -> None:
         self.stop(node_ids)
@@ -291,7 +320,7 @@ class LocalCluster:
         return LocalSecurity(self.directory)
 
     def _settings_of(self, node: NodePlan) -> dict[str, str]:
-        return {
+        settings = {
             "node.id": str(node.node_id),
             "process.roles": "broker,controller",
             "listeners": f"PLAINTEXT://127.0.0.1:{node.client_port},CONTROLLER://127.0.0.1:{node.controller_port}",
@@ -302,6 +331,9 @@ class LocalCluster:
             **({} if self.security is None else self.security.node_settings(node.client_port, node.controller_port)),
             **self._settings,
         }
+        if self._listener is not None:
+            settings["listeners"] = with_reserved_port(settings["listeners"], self._listener, node.client_port)
+        return settings
 
     def _write_files(self) -> None:
         self.directory.mkdir(parents=True, exist_ok=True)
@@ -325,7 +357,9 @@ def _with_absolute_paths(settings: Mapping[str, str]) -> dict[str, str]:
     return {key: os.path.abspath(value) if key == SETUP_FILE and value else value for key, value in settings.items()}
 
 
-def _plan(directory: Path, node_count: int, first_port: int, reserved: ReservedPorts) -> list[NodePlan]:
+def _plan(
+    directory: Path, node_count: int, first_port: int, reserved: ReservedPorts, *, is_for_tests: bool
+) -> list[NodePlan]:
     """The nodes with their ports. An existing cluster keeps its ports."""
     path = directory / PLAN_FILE
     if path.exists():
@@ -335,12 +369,19 @@ def _plan(directory: Path, node_count: int, first_port: int, reserved: ReservedP
                 f"{directory} contains a cluster of {counted(len(known), 'node')}; start it with --nodes {len(known)}, "
                 "or give another directory with --data"
             )
+        if is_for_tests and first_port not in (0, known[0].client_port):
+            raise ClientError(f"the cluster in {directory} keeps its port {known[0].client_port}, and not {first_port}")
         for node in known:
             for port in (node.client_port, node.controller_port):
                 reserved.reserve(port, f"start a new cluster in another directory than {directory}")
         return known
-    wanted = range(first_port, first_port + 2 * node_count) if first_port else [0] * (2 * node_count)
-    ports = [reserved.reserve(port, "give another --port") for port in wanted]
+    counted_ports = (node_count if is_for_tests else 2 * node_count) if first_port else 0
+    if not 0 <= first_port <= PORT_MAX + 1 - counted_ports:
+        raise ClientError(f"the port must be from 1 to {PORT_MAX + 1 - counted_ports}, and not {first_port}")
+    wanted = [*range(first_port, first_port + counted_ports), *[0] * (2 * node_count - counted_ports)]
+    ports = [
+        reserved.reserve(port, "choose another port" if is_for_tests else "give another --port") for port in wanted
+    ]
     return [NodePlan(number + 1, ports[number], ports[node_count + number]) for number in range(node_count)]
 
 

@@ -55,6 +55,21 @@ class LocalSecurity:
         }
         write_private(self.client_settings, "".join(f"{key}={value}\n" for key, value in lines.items()))
 
+    @property
+    def passwords(self) -> Mapping[str, str]:
+        return self._passwords
+
+    @property
+    def librdkafka_settings(self) -> dict[str, str]:
+        """The content of client.properties, with librdkafka's keys."""
+        return {
+            "security.protocol": "SASL_SSL",
+            "sasl.mechanism": MECHANISM,
+            "sasl.username": CLIENT,
+            "sasl.password": self._passwords[CLIENT],
+            "ssl.ca.location": str(self._directory / "authority.pem"),
+        }
+
     def _login_module(self, user: str) -> str:
         module = "org.apache.kafka.common.security.scram.ScramLoginModule"
         return f'{module} required username="{user}" password="{self._passwords[user]}";'

@@ -179,7 +179,7 @@ def wake_on_signals() -> int:
 # --- millstream cluster run -------------------------------------------------------------------------------------------
 
 
-def run_with_cluster(command: Sequence[str], *, nodes: int, settings: Mapping[str, str]) -> int:
+def run_with_cluster(command: Sequence[str], *, nodes: int, port: int, settings: Mapping[str, str]) -> int:
     """Run a command, such as the tests of a program, with a cluster of its own.
 
     Returns the exit status of the command. If it fails, the logs and data of the nodes are kept."""
@@ -189,7 +189,11 @@ def run_with_cluster(command: Sequence[str], *, nodes: int, settings: Mapping[st
     status = 1
     try:
         cluster = LocalCluster(
-            directory, node_count=nodes, first_port=0, settings={**settings_for_tests(directory), **settings}
+            directory,
+            node_count=nodes,
+            first_port=port,
+            settings={**settings_for_tests(directory), **settings},
+            is_for_tests=True,
         )
         for warning in cluster.warnings:
             warn(warning)
