@@ -5,6 +5,8 @@ from __future__ import annotations
 from contextlib import contextmanager
 from enum import Enum
 
+import pytest
+from simulation.machines import object_store
 from support.log.batches import keyed_batch
 
 from growth.storing_cluster import storing_cluster
@@ -146,9 +148,10 @@ def long_log(producers, segments, *, nodes=1, configs=None):
     settings = SETTINGS | (TIERED_SETTINGS if "remote.storage.enable" in configs else {})
     if producers is Producers.EXPIRED:
         settings |= {"producer.id.expiration.ms": "1000"}
-    with storing_cluster(nodes, settings) as cluster:
-        if (store := cluster.world.object_store) is not None:
-            store.lost_share, store.way_s = 0, [0.001]
+    with pytest.MonkeyPatch.context() as patches, storing_cluster(nodes, settings) as cluster:
+        # A lost request would repeat an upload.
+        patches.setattr(object_store, "LOST_SHARE", 0)
+        patches.setattr(object_store, "WAY_S", (0.001,))
         long = LongLog(cluster, producers, configs)
         long.grow(segments)
         long.checkpoint()

@@ -93,7 +93,7 @@ def test_upload_leaves_out_a_producer_that_has_expired():
         assert not uploaded_state(long, long.remote_log.segments[-1])
 
 
-def test_upload_does_not_fail_when_retention_deletes_its_segment():
+def test_upload_does_not_fail_when_retention_deletes_its_segment(caplog):
     with long_log(Producers.PLAIN, 3, configs=TIERED) as long:
         leader, log, tiering = long.leader, long.log, long.leader.node._partition_services.tiering
         long.cluster.run_on(leader, tiering.check())
@@ -105,4 +105,4 @@ def test_upload_does_not_fail_when_retention_deletes_its_segment():
         long.cluster.wait_until(lambda: not tiering._tasks)
 
         assert [each.base_offset for each in long.remote_log.segments] == [1]
-        assert not leader.process.error_lines and not tiering.counts.errors
+        assert "ERROR" not in caplog.text and not tiering.counts.errors

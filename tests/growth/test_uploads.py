@@ -38,7 +38,7 @@ def test_outage_of_a_hundred_checks_costs_one_attempt_and_a_few_probes():
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("ends_by", ["an upload", "the topic's deletion"])
-def test_warning_about_an_unreadable_disk_ends_with_its_cause(ends_by):
+def test_warning_about_an_unreadable_disk_ends_with_its_cause(ends_by, caplog):
 
     cluster = start(nodes=1, replicas=1, settings={"remote.log.manager.task.interval.ms": "3000"})
     world, leader = cluster.world, leader_of(cluster)
@@ -46,7 +46,7 @@ def test_warning_about_an_unreadable_disk_ends_with_its_cause(ends_by):
     fault = leader.machine.disk.fail("read", errno.EACCES, path_part=f"{TOPIC}-0/{0:020d}.log", times=-1)
     world.run_for(12)
     [finding] = findings_of(cluster, leader, Kind.BACKGROUND_TASK_FAILS)
-    assert "traceback" not in finding.text and any("trying again" in line for line in leader.process.error_lines)
+    assert "traceback" not in finding.text and "trying again: cannot read" in caplog.text
 
     if ends_by == "an upload":
         fault.times = 0

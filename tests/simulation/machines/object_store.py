@@ -42,8 +42,6 @@ class SimulatedObjectStore:
         self.rng = random.Random(world.rng.getrandbits(64))
         self.objects: dict[str, bytes] = {}
         self.requests: Counter[str] = Counter()
-        self.lost_share = LOST_SHARE
-        self.way_s: Sequence[float] = WAY_S
         # The names of the methods that fail.
         self.refused: set[str] = set()
         # The names of the methods whose requests wait for ever.
@@ -116,7 +114,7 @@ class ObjectStoreClient:
         store, rng = self._store, self._store.rng
         store.requests[name] += 1
         answer: asyncio.Future[Any] = self._process.loop.create_future()
-        is_carried_out, is_answered = rng.random() >= store.lost_share, rng.random() >= store.lost_share
+        is_carried_out, is_answered = rng.random() >= LOST_SHARE, rng.random() >= LOST_SHARE
 
         def arrive() -> None:
             result: Any = None
@@ -127,7 +125,7 @@ class ObjectStoreClient:
                     result = error
             if not (is_carried_out and is_answered) or name in store.refused:
                 result = ObjectStoreError("the connection was closed", f"no response to {name}")
-            store.world.after(rng.choice(store.way_s), self._process.loop.call_soon, settle, result)
+            store.world.after(rng.choice(WAY_S), self._process.loop.call_soon, settle, result)
 
         def settle(result: Any) -> None:
             if answer.done():
@@ -138,7 +136,7 @@ class ObjectStoreClient:
                 answer.set_result(result)
 
         if name not in store.unanswered:
-            store.world.after(rng.choice(store.way_s), arrive)
+            store.world.after(rng.choice(WAY_S), arrive)
         found: T = await answer
         return found
 
