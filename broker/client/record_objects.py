@@ -8,14 +8,16 @@ from collections.abc import Callable
 from typing import Any, Literal, NamedTuple
 
 from millstream.broker.client.exact_json import read_exactly, write_exactly
+from millstream.broker.client.number_types import NumberType
 from millstream.protocol.records import Record
 
 
 class Decoded(NamedTuple):
-    """Data with a schema. `text` is JSON."""
+    """Data with a schema, or else a number of the type that the user chose. `text` is JSON."""
 
-    schema: int
+    schema: int | None
     text: str
+    number_type: NumberType | None = None
 
 
 # Decodes the key or the value. Returns None for data without a schema.
@@ -40,7 +42,7 @@ def record_object(record: Record, decode: Decode = no_schema) -> dict[str, Any]:
 
     Data with a schema is JSON instead of text, and `key_schema` or `value_schema` has the id of the schema. If such
     data decodes to null, `key_is_encoded_null` or `value_is_encoded_null` is set. This distinguishes it from a record
-    that has no key or no value."""
+    that has no key or no value. A number has its type in `key_number_type` or `value_number_type`."""
     fields: dict[str, Any] = {"offset": record.offset, "timestamp": record.timestamp}
     fields |= _decoded_fields("key", decode(record, "key")) or plain_field("key", record.key)
     fields |= _decoded_fields("value", decode(record, "value")) or plain_field("value", record.value)
@@ -56,6 +58,8 @@ def _decoded_fields(name: str, decoded: Decoded | None) -> dict[str, Any] | None
     except (ValueError, RecursionError):
         # Python cannot parse so many digits or nesting levels, so the caller shows the raw bytes.
         return None
+    if decoded.number_type is not None:
+        return {name: value, f"{name}_number_type": decoded.number_type}
     fields = {name: value, f"{name}_schema": decoded.schema}
     return {**fields, f"{name}_is_encoded_null": True} if value is None else fields
 

@@ -1,8 +1,12 @@
-"""Durations and sizes as people write them, such as `7d`, `1 GB` and `604,800,000`. Settings need the plain number."""
+"""Durations and sizes as people write them, such as `7d`, `1 GB` and `604,800,000`. Settings need the plain number.
+
+`plain_number` is lenient, because it only makes suggestions. The other functions accept only what has one meaning.
+"""
 
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Mapping
 from fractions import Fraction
 
@@ -13,6 +17,32 @@ _DURATION = re.compile(r"s(?:ec(?:ond)?s?)?|m(?:in(?:ute)?s?)?|h(?:(?:ou)?rs?)?|
 _SIZE = re.compile(r"([kmgt])?(i)?(?:b|bytes?)?")
 _AMOUNT = re.compile(r"([0-9]+(?:\.[0-9]+)?|[0-9]{1,3}(?:[,_ ][0-9]{3})+)\s*([a-z]*)", re.ASCII)
 _OF_SETTINGS = {"ms": 1, "seconds": 1000, "minutes": 60_000, "hours": 3_600_000}
+# Units have no capitals, because `1M` can mean a month.
+_PART = re.compile(r"[0-9]{1,15}(?:\.[0-9]{1,9})? ?[a-z]+")
+
+
+def duration_ms(text: str) -> int | None:
+    """The milliseconds of a duration with units, such as `7d`, `1.5h` or `1h30m`. None for any other text."""
+    parts = _PART.findall(text)
+    numbers = [number for part in parts if (number := plain_number(part, "ms")) is not None]
+    return sum(numbers) if parts and "".join(parts) == text and len(numbers) == len(parts) else None
+
+
+def relative_time_ms(text: str) -> int | None:
+    """The time that a text such as `-5m` means now, in milliseconds since 1970. None for any other text."""
+    ago_ms = duration_ms(text[1:]) if text.startswith("-") else None
+    # Negative timestamps have another meaning: -1 is the end of a partition.
+    return None if ago_ms is None else max(0, time.time_ns() // 1_000_000 - ago_ms)
+
+
+def plain_duration(name: str, value: str) -> str:
+    """A setting's value as brokers accept it: `604800000` for `retention.ms` and `7d`. Other values stay as they are.
+
+    The end of the name tells the unit, so this works for the settings of any broker."""
+    unit_ms = _OF_SETTINGS.get(name.strip().rpartition(".")[2])
+    if unit_ms is None or (total_ms := duration_ms(value.strip())) is None or total_ms % unit_ms:
+        return value
+    return str(total_ms // unit_ms)
 
 
 def plain_number(text: str, unit: str) -> int | None:

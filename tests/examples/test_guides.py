@@ -6,7 +6,6 @@ from contextlib import closing
 import confluent_kafka
 import pytest
 from support.manual import PAGES, Page
-from support.toolchains.installs import need
 from support.waiting import wait_until
 
 import millstream
@@ -53,12 +52,12 @@ def reject_a_photo(cluster):
 
 
 def test_registry_guide_shows_the_real_output(tmp_path):
-    need("curl")
     with (
         millstream.Cluster(settings={"schema.registry.enable": True}) as cluster,
         guide("schema-registry.md", tmp_path, cluster, {"http://127.0.0.1:8081": cluster.schema_registry}) as page,
     ):
-        page.run_through("/config")
+        (tmp_path / "order.avsc").write_text(page.blocks("json")[0])
+        page.run_through("schemas delete")
 
 
 def test_tiered_storage_guide_shows_the_real_output(tmp_path):

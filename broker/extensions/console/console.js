@@ -1,12 +1,55 @@
-// Everything works without this script, except following new messages.
+// Everything works without this script, except following new messages and local times.
 "use strict";
 
 // A script may not send requests to an address with a login, which people put into the one that they open.
 const plain = (address) => Object.assign(new URL(address, location), { username: "", password: "" });
 
+// Pages have UTC. Each time gets the name of its zone, which changes with daylight saving time.
+const zoneNames = new Intl.DateTimeFormat("en", { timeZoneName: "short" });
+const localText = (date) =>
+  new Date(date - date.getTimezoneOffset() * 60_000).toISOString().replace("T", " ").replace("Z", "");
+const withLocalTimes = (root) => {
+  for (const each of root.querySelectorAll("time:not([title])")) {
+    const date = new Date(each.dateTime);
+    const zone = zoneNames.formatToParts(date).find((part) => part.type === "timeZoneName").value;
+    each.title = each.textContent;
+    each.textContent = `${localText(date)} ${zone}`;
+  }
+  return root;
+};
+withLocalTimes(document);
+
+// The node reads a time without a zone as UTC, so a typed time gets the local offset of its day.
+const offsetText = (date) => {
+  const minutes = date.getTimezoneOffset();
+  return (minutes > 0 ? "-" : "+") + new Date(Math.abs(minutes) * 60_000).toISOString().slice(11, 16);
+};
+const withZone = (text) => {
+  const found = /^(\d{4})-?(\d\d)-?(\d\d)(?:[Tt_ ](\d\d)(?::?(\d\d)(?::?\d\d(?:[.,]\d+)?)?)?)?$/.exec(text);
+  if (!found) return text;
+  const [, year, month, day, hour, minute] = found;
+  return `${text}${hour ? "" : " 00:00"}${offsetText(new Date(year, month - 1, day, hour ?? 0, minute ?? 0))}`;
+};
+for (const field of document.querySelectorAll(".time-field input")) {
+  const label = field.previousElementSibling;
+  label.textContent = label.textContent.replace("UTC", zoneNames.resolvedOptions().timeZone);
+  if (field.dataset.ms) {
+    const date = new Date(Number(field.dataset.ms));
+    field.defaultValue = localText(date).replace(".000", "") + offsetText(date);
+  }
+  field.form.addEventListener("formdata", ({ formData }) => formData.set(field.name, withZone(field.value.trim())));
+  const calendar = Object.assign(document.createElement("input"), { type: "datetime-local", title: "Calendar" });
+  calendar.setAttribute("aria-label", calendar.title);
+  // It belongs to no form, which a half-filled calendar would block.
+  calendar.setAttribute("form", "");
+  calendar.addEventListener("click", () => calendar.showPicker?.());
+  calendar.addEventListener("input", () => (field.value = calendar.value.replace("T", " ")));
+  field.closest(".time-field").append(calendar);
+}
+
 const load = async (address, signal) => {
   const response = await fetch(plain(address), { headers: { Accept: "text/html" }, signal });
-  return new DOMParser().parseFromString(await response.text(), "text/html");
+  return withLocalTimes(new DOMParser().parseFromString(await response.text(), "text/html"));
 };
 
 // A screen reader announces this text, but only if it is another one.
@@ -198,6 +241,7 @@ if (follow) {
       reached = event.lastEventId;
       list.querySelector(":scope > .empty")?.remove();
       list.insertAdjacentHTML("afterbegin", html);
+      withLocalTimes(list);
       while (list.children.length > SHOWN_MAX) list.lastElementChild.remove();
       summary.textContent = skipped
         ? `Following. ${skipped.toLocaleString("en")} messages were too many to show.`

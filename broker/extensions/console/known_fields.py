@@ -17,7 +17,10 @@ Fields = Mapping[str, Sequence[str]]
 
 _FORMATS = ("format", "key_format", "value_format")
 _ACL = ("principal", "host", "permission", "operation", "resource", "pattern", "name")
-_MESSAGES = ("partition", "offset", "time", "since", "before", "count", "as", "find", "find_in", "committed")
+_MESSAGES = (
+    "partition", "offset", "time", "since", "before", "count", "as", "find", "find_in", "committed",
+    "key_type", "value_type", "fields",
+)  # fmt: skip
 _CHECK_BOXES = ("is_null", "keeps_empty_key", "as_written", "messages", "keep_number", "internal", "committed")
 
 FORMS: Fields = {

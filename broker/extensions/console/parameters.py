@@ -9,11 +9,15 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import TypeVar
 
+from millstream.broker.client.number_types import NumberType
+from millstream.broker.config.amounts import relative_time_ms
 from millstream.broker.extensions.console.cluster.cluster_views import SORT_KEYS, TopicQuery
+from millstream.broker.extensions.console.messages.chosen_fields import FIELDS_MAX
 from millstream.broker.extensions.console.messages.condition import Condition, Place
 from millstream.broker.extensions.console.messages.contents import CHOICES, Format
 from millstream.broker.extensions.console.messages.messages import MESSAGES_MAX, MessageQuery
 from millstream.broker.extensions.console.messages.positions import parse_positions
+from millstream.broker.extensions.schemas.values.exact_key import ExactKey
 from millstream.broker.network.http import HttpError
 from millstream.broker.times import check_milliseconds, iso_milliseconds
 
@@ -39,8 +43,7 @@ def topic_query(parameters: Parameters) -> TopicQuery:
 
 
 def message_query(parameters: Parameters) -> MessageQuery:
-    text = parameters.get("find")
-    place = _one_of(parameters, "find_in", list(Place))
+    key_type = _number_type(parameters, "key_type")
     return MessageQuery(
         partition=whole_number(parameters, "partition"),
         offset=whole_number(parameters, "offset"),
@@ -49,9 +52,33 @@ def message_query(parameters: Parameters) -> MessageQuery:
         before=_positions(parameters, "before"),
         count=min(max(whole_number(parameters, "count") or 25, 1), MESSAGES_MAX),
         format=Format(_one_of(parameters, "as", list(CHOICES))),
-        condition=Condition(text, Place(place)) if text else None,
+        condition=_condition(parameters, key_type),
         is_committed_only=is_true(parameters, "committed"),
+        key_type=key_type,
+        value_type=_number_type(parameters, "value_type"),
+        fields=_field_paths(parameters),
     )
+
+
+def _condition(parameters: Parameters, key_type: NumberType | None) -> Condition | None:
+    text, place = parameters.get("find"), Place(_one_of(parameters, "find_in", list(Place)))
+    if not text:
+        return None
+    try:
+        return Condition(text, place, ExactKey(text, key_type) if place is Place.EXACT_KEY else None)
+    except ValueError as error:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"the key to find {error}") from None
+
+
+def _number_type(parameters: Parameters, name: str) -> NumberType | None:
+    return NumberType(_one_of(parameters, name, list(NumberType))) if parameters.get(name) else None
+
+
+def _field_paths(parameters: Parameters) -> tuple[str, ...]:
+    paths = tuple(dict.fromkeys(filter(None, map(str.strip, parameters.get("fields", "").split(",")))))
+    if len(paths) > FIELDS_MAX:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"fields can name up to {FIELDS_MAX} fields")
+    return paths
 
 
 def is_checked(parameters: Parameters, name: str) -> bool:
@@ -74,16 +101,18 @@ def whole_number(parameters: Parameters, name: str, most: int = OFFSET_MAX) -> i
 
 
 def milliseconds(parameters: Parameters, name: str) -> int | None:
-    """A time such as 2026-01-31T12:00, in UTC unless it names a zone, or milliseconds since 1970."""
+    """A time such as 2026-01-31T12:00, in UTC unless it names a zone, or -5m, or milliseconds since 1970."""
     text = parameters.get(name, "").strip()
     if not text:
         return None
+    if (time_ms := relative_time_ms(text)) is not None:
+        return time_ms
     try:
         if text.isdecimal() and len(text) != len("20260131"):
             return check_milliseconds(int(text))
         return iso_milliseconds(text)
     except ValueError as error:
-        sentence = f"{name} must look like 2026-01-31T12:00, or be in milliseconds since 1970: {text} {error}"
+        sentence = f"{name} must look like 2026-01-31T12:00 or -5m, or be in milliseconds since 1970: {text} {error}"
         raise HttpError(HTTPStatus.BAD_REQUEST, sentence) from None
 
 

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 
 from millstream.broker.extensions.console.gateway.nodes import ask_nodes
 from millstream.broker.extensions.console.gateway.visitor import Visitor
-from millstream.broker.extensions.console.messages.message_section import time_text
 from millstream.broker.extensions.console.rendering.html import Html, element
 from millstream.broker.extensions.console.rendering.layout import UNKNOWN, filter_field, found_line, page, table
+from millstream.broker.extensions.console.rendering.times import time_element
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.metadata import name_partitions
 from millstream.broker.network import PeerConnection
@@ -91,7 +91,7 @@ def transactions_page(view: TransactionList, text: str) -> Html:
         columns = (
             "Transactional id",
             "State",
-            "Open since (UTC)",
+            "Open since",
             "Partitions",
             "#Producer id",
             "#Epoch",
@@ -123,7 +123,7 @@ def _row(each: TransactionView) -> Sequence[object]:
     return (
         each.transactional_id,
         element("span", each.state, class_="state"),
-        UNKNOWN if each.started_ms is None else time_text(each.started_ms),
+        UNKNOWN if each.started_ms is None else time_element(each.started_ms),
         name_partitions(each.partitions, PARTITIONS_SHOWN) or UNKNOWN,
         each.producer_id,
         each.producer_epoch,

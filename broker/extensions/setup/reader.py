@@ -12,6 +12,8 @@ from itertools import product
 
 from millstream.broker.client.acls import CONSUMER_OPERATIONS, PRODUCER_OPERATIONS, acls_for
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
+from millstream.broker.client.registry import LEVELS, SCHEMA_TYPES, type_of_file
+from millstream.broker.config.amounts import plain_duration
 from millstream.broker.config.text_files import TextFileError, read_text_file
 from millstream.broker.extensions.acl_mistakes import WorkingAcls
 from millstream.broker.extensions.schemas.values.record_lines import InputFormat
@@ -65,9 +67,6 @@ _OTHER_NAMES = {
     "principal": "allow",
     "clientid": "client",
 }
-_SCHEMA_TYPES = ("avro", "json", "protobuf")
-_TYPE_OF_SUFFIX = {".avsc": "avro", ".avro": "avro", ".proto": "protobuf"}
-_LEVELS = ("none", *(level + suffix for level in ("backward", "forward", "full") for suffix in ("", "_transitive")))
 _VARIABLE = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
 _RESOURCES = {"topics": Resource.TOPIC, "groups": Resource.GROUP, "transactional_ids": Resource.TRANSACTIONAL_ID}
 _ROLES = {"producer": PRODUCER_OPERATIONS, "consumer": CONSUMER_OPERATIONS}
@@ -169,7 +168,7 @@ def _settings(node: Node | None, likely: LikelyMistakes) -> dict[str, Setting]:
     settings = {}
     for entry in _named(node, likely) if node else ():
         items = entry.value if isinstance(entry.value, list) else [entry]
-        settings[entry.name] = Setting(entry.place, ",".join(item.text() for item in items))
+        settings[entry.name] = Setting(entry.place, plain_duration(entry.name, ",".join(item.text() for item in items)))
         for item in items:
             likely.check_variables(item)
     return settings
@@ -215,11 +214,10 @@ def _subject(node: Node, likely: LikelyMistakes) -> Subject:
         raise given["file"].mistake(f"cannot read {path}: {error.strerror}") from None
     except TextFileError as error:
         raise given["file"].mistake(f"{path} {error}") from None
-    suffix = os.path.splitext(path)[1].lower()
-    kind = given["type"].word(_SCHEMA_TYPES) if "type" in given else _TYPE_OF_SUFFIX.get(suffix)
+    kind = given["type"].word(SCHEMA_TYPES) if "type" in given else type_of_file(path)
     if kind is None:
-        raise node.mistake(f"{node.name} needs a `type`: {', '.join(_SCHEMA_TYPES)}")
-    level = given["compatibility"].word(_LEVELS).upper() if "compatibility" in given else None
+        raise node.mistake(f"{node.name} needs a `type`: {', '.join(SCHEMA_TYPES)}")
+    level = given["compatibility"].word(LEVELS).upper() if "compatibility" in given else None
     referred = _named(given["references"], likely) if "references" in given else ()
     references = {each.name: _name(each, likely) for each in referred}
     return Subject(node.place, node.name, kind.upper(), text, level, references)

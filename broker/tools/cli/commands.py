@@ -29,6 +29,7 @@ SUMMARIES: Mapping[str, str] = {
     "configs": "List, describe and alter the configuration of topics, brokers, groups and loggers.",
     "config": "Print a complete example configuration.",
     "groups": "List, describe and delete groups of consumers and applications, and reset their offsets.",
+    "schemas": "List, describe, create, check and delete the schemas of a schema registry.",
     "acls": "List, create and delete access control entries: who may do what.",
     "users": "List, add and delete SCRAM users.",
     "storage": "Prepare the data directory of a new node, as kafka-storage does.",
@@ -44,6 +45,15 @@ SUMMARIES: Mapping[str, str] = {
     "recover": "Begin a new cluster with the partitions in a data directory whose metadata is lost.",
     "faults": "Make requests fail, wait or stay unanswered on a node for tests.",
     "log": "Show the contents of the files in a data directory.",
+}
+
+# The panels of `millstream --help`. Scripts find the list by the word "Commands", so only the first title has it.
+TASKS: Mapping[str, Sequence[str]] = {
+    "Commands for every day": ("serve", "produce", "consume", "topics", "groups", "schemas", "offsets", "configs"),
+    "Develop and test": ("cluster", "apply", "bench", "faults"),
+    "Control access": ("users", "acls", "quotas"),
+    "Operate a cluster": ("health", "partitions", "records", "transactions", "mirrors", "quorum", "features"),
+    "Prepare, back up and repair a node": ("config", "storage", "backup", "restore", "recover", "log"),
 }
 
 # By default, the command NAME is `cli.admin.NAME.app`. These are the module and attribute of each exception.
@@ -73,6 +83,11 @@ _ELSEWHERE = {
 _COMPLETION_VARIABLE = "_MILLSTREAM_COMPLETE"
 
 
+class _GroupedByTask(HelpGroup):
+    def panels(self) -> Mapping[str, Sequence[str]]:
+        return TASKS
+
+
 def app_for(arguments: Sequence[str]) -> typer.Typer:
     """The typer app for one command line. Only the command that it runs is imported; the rest are help stubs."""
     called = next((argument for argument in arguments if not argument.startswith("-")), None)
@@ -83,7 +98,7 @@ def app_for(arguments: Sequence[str]) -> typer.Typer:
 def _app_with(imported: tuple[str, ...]) -> typer.Typer:
     app = typer.Typer(
         name="millstream",
-        cls=HelpGroup,
+        cls=_GroupedByTask,
         no_args_is_help=True,
         # Typer's stack traces show the values of variables, which may be secrets.
         pretty_exceptions_enable=False,

@@ -49,15 +49,21 @@ class HelpCommand(TyperCommand):
         return ["[OPTIONS]", *(_usage_of(each) for each in self.params if isinstance(each, TyperArgument))]
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
-        _print_help(self, ctx, commands=[])
+        _print_help(self, ctx, commands={})
 
 
 class HelpGroup(TyperGroup):
     """A group of commands with our layout of `--help`."""
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
-        commands = [(name, _summary(each)) for name, each in self.commands.items() if not each.hidden]
-        _print_help(self, ctx, commands=commands)
+        panels = {
+            title: [(name, _summary(self.commands[name])) for name in names] for title, names in self.panels().items()
+        }
+        _print_help(self, ctx, commands=panels)
+
+    def panels(self) -> Mapping[str, Sequence[str]]:
+        """The names of the commands, by the title of their panel."""
+        return {"Commands": [name for name, each in self.commands.items() if not each.hidden]}
 
 
 def parameter_rows(command: HelpCommand | HelpGroup) -> list[Row]:
@@ -74,7 +80,7 @@ def _types_of(callback: Callable[..., Any]) -> dict[str, Any]:
     return {name: each.annotation for name, each in inspect.signature(callback, eval_str=True).parameters.items()}
 
 
-def _print_help(command: HelpCommand | HelpGroup, context: Any, *, commands: Sequence[Row]) -> None:
+def _print_help(command: HelpCommand | HelpGroup, context: Any, *, commands: Mapping[str, Sequence[Row]]) -> None:
     console = literal_console()
     console.print(" ".join(["Usage:", context.command_path, *command.collect_usage_pieces(context)]), style="bold")
     _print_text(console, command.help or "")
@@ -88,7 +94,8 @@ def _print_help(command: HelpCommand | HelpGroup, context: Any, *, commands: Seq
     rows = [(_names(each, hints.get(each.name)), _explanation(each)) for each in options if each not in others]
     _print_panel(console, "Arguments", [(_argument_name(each), _explanation(each)) for each in arguments])
     _print_panel(console, "Options", rows)
-    _print_panel(console, "Commands", commands)
+    for title, summaries in commands.items():
+        _print_panel(console, title, summaries)
     if others:
         names = [name for each in others for name in (*each.opts, *each.secondary_opts) if name.startswith("--")]
         _print_text(console, f"{HELP_ALL} also explains these: {', '.join(names)}.")

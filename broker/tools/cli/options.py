@@ -18,6 +18,7 @@ import typer
 
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.errors import ClientError, InvalidArgument, NoBroker, TimedOut, UnknownTopic, Unreachable
+from millstream.broker.config.amounts import plain_duration, relative_time_ms
 from millstream.broker.times import check_milliseconds, iso_milliseconds
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.output import say
@@ -264,10 +265,12 @@ def confirm(words: str, *, otherwise: str) -> None:
 
 
 def parse_settings(items: Sequence[str], *, option: str) -> dict[str, str]:
-    """Parse `key=value` arguments, without the blanks around both. `option` is named in the error message."""
+    """Parse `key=value` arguments, without the blanks around both. `option` is named in the error message.
+
+    Durations such as `7d` become numbers, except under the names of Kafka's tools."""
     result: dict[str, str] = {}
     for key, value in parse_pairs(items, option=option):
-        key, value = key.strip(), value.strip()
+        key, value = key.strip(), value.strip() if current_tool() else plain_duration(key, value.strip())
         if result.setdefault(key, value) != value:
             # The message omits the values, because they may be secrets.
             raise typer.BadParameter(f"{key} has two different values", param_hint=option)
@@ -329,13 +332,18 @@ def parse_nodes(text: str) -> list[int]:
 
 
 def parse_time_ms(text: str) -> int:
-    """Parse `@1700000000000` or an ISO 8601 time to milliseconds since 1970. The default time zone is UTC."""
+    """Parse `-5m`, `@1700000000000` or an ISO 8601 time to milliseconds since 1970. The default time zone is UTC.
+
+    Like Kafka's tools, commands under their names know no relative times."""
+    if not current_tool() and (time_ms := relative_time_ms(text)) is not None:
+        return time_ms
     try:
         if text.startswith("@") and text[1:].isdecimal():
             return check_milliseconds(int(text[1:]))
         return iso_milliseconds(text)
     except ValueError as error:
+        relative = "" if current_tool() else "-5m for five minutes ago (units: ms, s, m, h, d, w), "
         raise InvalidArgument(
-            f"invalid time {text!r}: it {error}. Use 2026-01-31T12:00:00 (UTC), 2026-01-31T12:00:00+01:00, or @ and "
-            "milliseconds since 1970"
+            f"invalid time {text!r}: it {error}. Use {relative}2026-01-31T12:00:00 (UTC), 2026-01-31T12:00:00+01:00, "
+            "or @ and milliseconds since 1970"
         ) from None

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, NoReturn
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import BrokerConfig, load_config
+from millstream.broker.config.amounts import plain_duration
 from millstream.broker.config.definition import LONG_MAX
 from millstream.broker.config.node_settings import BETWEEN_PROCESSES, PROCESSES_DIRECTORY, SETUP_FILE
 from millstream.broker.hosts import host_and_port, is_loopback
@@ -97,7 +98,8 @@ def parse_simple_arguments(arguments: Sequence[str]) -> ServeOptions | None:
 
 def run_broker(options: ServeOptions) -> None:
     """Run a broker until it stops, then exit the process. Raises ConfigError or ClientError if it cannot start."""
-    settings = list(options.settings)
+    pairs = [setting.partition("=") for setting in options.settings]
+    settings = [name + separator + plain_duration(name, value) for name, separator, value in pairs]
     if options.data is not None:
         settings.append(f"log.dirs={options.data}")
     if IMAGE_VARIABLE in os.environ:

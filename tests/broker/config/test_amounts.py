@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from millstream.broker.config import validate_topic_configs
-from millstream.broker.config.amounts import plain_number
+from millstream.broker.config.amounts import plain_duration, plain_number
 from millstream.protocol.errors import KafkaError
 
 
@@ -49,3 +49,21 @@ def test_refusal_of_a_unit_names_the_number(name: str, text: str, hint: str) -> 
     with pytest.raises(KafkaError) as refusal:
         validate_topic_configs({name: text})
     assert refusal.value.message.endswith(hint)
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "number"),
+    [("retention.ms", "1.5h", "5400000"), ("flush.ms", "1m500ms", "60500"), ("log.retention.hours", "2 days", "48")],
+)
+def test_duration_becomes_a_number_in_the_unit_of_its_setting(name, text, number):
+    assert plain_duration(name, text) == number
+
+
+@pytest.mark.parametrize("text", ["-1", "1000", "", "1M", "1mo", "1y", "1,500s", "-7d", "7d!", "1h30", "0.1ms", "1GB"])
+def test_text_that_is_no_clear_duration_stays_as_it_is(text):
+    assert plain_duration("retention.ms", text) == text
+
+
+@pytest.mark.parametrize("name", ["retention.bytes", "ssl.key.password", "log.retention.hours"])
+def test_duration_stays_as_it_is_if_the_setting_cannot_hold_it(name):
+    assert plain_duration(name, "90m") == "90m"

@@ -18,6 +18,7 @@ const browser = await chromium.launch({ executablePath, args });
 const context = await browser.newContext({
   viewport: { width, height },
   colorScheme: dark ? "dark" : "light",
+  timezoneId: "America/New_York",
   hasTouch: touch,
   isMobile: touch,
   httpCredentials: login && { username: login[0], password: login[1] },
@@ -164,11 +165,31 @@ const tasks = {
     assert.equal(await page.locator("#list > details").count(), 10);
   },
   async "read from a time"() {
+    const label = "From time (America/New_York)";
+    const times = { "2026-01-01T00:00:01": "2026-01-01 00:00:01-05:00", "2025-07-01": "2025-07-01 00:00:00-04:00", "-5m": "-5m" };
+    for (const [typed, shown] of Object.entries(times)) {
+      await open("orders");
+      await chooseOptions({ [label]: typed });
+      await press(page, "Show");
+      await see("Oldest first");
+      await page.waitForLoadState();
+      assert.equal(await page.getByLabel(label).inputValue(), shown);
+    }
+    // An address without a zone is in UTC.
+    await open("orders", "?time=2026-01-01T12:00");
+    assert.equal(await page.getByLabel(label).inputValue(), "2026-01-01 07:00:00-05:00");
+    const time = page.locator("#list time").first();
+    assert.match(await time.textContent(), / E[SD]T$/);
+    assert.equal(Date.parse(await time.textContent()), Date.parse(await time.getAttribute("datetime")));
+  },
+  async "find one key, and see chosen fields"() {
     await open("orders");
-    await chooseOptions({ "From time (UTC)": "2026-01-01T00:00:01" });
+    await chooseOptions({ "Fields in the list": "customer.id, total" });
+    await page.getByPlaceholder("Search messages").fill("7");
+    await page.getByLabel("Where to search").selectOption("exact_key");
     await press(page, "Show");
-    await see("Oldest first");
-    assert.equal(await page.getByLabel("From time (UTC)").first().inputValue(), "2026-01-01T00:00:01");
+    await page.waitForURL("**fields=customer.id*");
+    assert.deepEqual([...new Set(await page.locator("[data-name='customer.id']").allTextContents())], ["7"]);
   },
   async "find messages by key, header, JSON fields and regular expressions"() {
     const searches = [["key", "7"], ["headers", "shop"], ["field", "id>3 && customer.id=5"], ["regex", '"id": [0-9]*7,']];
@@ -306,7 +327,7 @@ const tasks = {
     await page.locator("#live tbody tr").nth(1).waitFor();
   },
   async "reset offsets to the beginning, a time, an offset and the end"() {
-    const choices = [["earliest", {}], ["time", { "Time (UTC)": "2026-01-01T00:00:00" }], ["offset", { Offset: "5" }], ["latest", {}]];
+    const choices = [["earliest", {}], ["time", { "Time (America/New_York)": "2026-01-01T00:00:00" }], ["offset", { Offset: "5" }], ["latest", {}]];
     for (const [to, fields] of choices) {
       await page.goto(`${url}/groups/report`);
       await send("Change the offsets", { Continue: to, ...fields }, "Preview");

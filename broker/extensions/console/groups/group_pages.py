@@ -36,6 +36,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     table,
     text_field,
 )
+from millstream.broker.extensions.console.rendering.times import time_field
 from millstream.broker.health.groups import start_text
 from millstream.protocol.messages.groups import SHARE_PROTOCOL, STREAMS_PROTOCOL
 
@@ -211,7 +212,7 @@ def _changes(group: GroupView) -> Iterable[Html]:
             "form",
             labelled("Topic", select("topic", [("", "All"), *((topic, topic) for topic in topics)], "")),
             labelled("Continue", select("to", [(target.value, text) for target, text in TARGETS.items()], "")),
-            labelled("Time (UTC)", element("input", type="datetime-local", name="time", step="1")),
+            time_field("Time"),
             labelled("Offset", number_field("offset")),
             element("button", "Preview"),
             action=address("groups", group.group, "reset"),

@@ -24,7 +24,7 @@ from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_GR
 from millstream.broker.extensions.console.gateway.visitor import Visitor, refusal
 from millstream.broker.extensions.console.groups.group_views import GroupView
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_side
-from millstream.broker.extensions.console.messages.message_section import content_text, short_text, time_text
+from millstream.broker.extensions.console.messages.message_section import content_text, short_text
 from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
@@ -37,6 +37,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     number,
     page,
 )
+from millstream.broker.extensions.console.rendering.times import time_element
 from millstream.broker.extensions.console.topics.settings import change_setting
 from millstream.broker.extensions.schemas.values.framing import schema_names
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
@@ -345,7 +346,7 @@ def _failed_row(job: FailedJob, path: str, *, can_change: bool) -> Html:
         "details",
         element(
             "summary",
-            element("span", time_text(job.failed_ms), class_="time"),
+            element("span", time_element(job.failed_ms), class_="time"),
             element("span", count_text(job.deliveries, "attempt"), class_="place"),
             element("span", short_text(job.key, UNKNOWN), class_="key", title="key"),
             element("span", job.reason or "no reason", class_="value"),

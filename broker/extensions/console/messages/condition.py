@@ -3,6 +3,7 @@
 | `find_in` | a message is found if |
 |---|---|
 | anywhere, key, value, headers | that part contains the text; A to Z in any case |
+| exact_key | its key is this text, number or value of a schema: see `exact_key.py` |
 | regex | its key, value or headers have a part that matches this regular expression |
 | field | its value has this field with this value: `customer.id=42`, `items[0].name=pen` |
 
@@ -29,14 +30,15 @@ import msgspec
 
 from millstream.broker.client.exact_json import read_exactly
 from millstream.broker.extensions.console.messages.expressions import Expression
+from millstream.broker.extensions.console.messages.field_paths import Step, parse_path, values_at
 from millstream.broker.extensions.console.messages.json_escapes import readings
 from millstream.broker.extensions.schemas.values.decoding import Schemas
-from millstream.broker.extensions.schemas.values.framing import framed
+from millstream.broker.extensions.schemas.values.exact_key import ExactKey
+from millstream.broker.extensions.schemas.values.framing import Side, framed
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import Record
 
 _COMPARISON = re.compile(r"(!=|<=|>=|==?|<|>|~)")
-_STEP = re.compile(r"\[(\d{0,9})\]|\.?([^.\[\]]+)")
 # A part of a text that a person may have meant as a comparison: a path without spaces, a sign, and a value.
 _LIKE_COMPARISON = re.compile(r"\s*[\w$@][\w$@.\[\]-]*\s*(!=|[=<>~]).")
 _INTEGER = re.compile(r"0|-?[1-9][0-9]{0,19}")
@@ -46,6 +48,7 @@ Selector = Callable[[Iterable[Record]], list[Record]]
 
 class Place(StrEnum):
     ANYWHERE = "anywhere"
+    EXACT_KEY = "exact_key"
     KEY = "key"
     VALUE = "value"
     HEADERS = "headers"
@@ -55,11 +58,21 @@ class Place(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Condition:
+    """`key` is set if `place` is EXACT_KEY."""
+
     text: str
     place: Place = Place.ANYWHERE
+    key: ExactKey | None = None
 
     @property
-    def needs_schemas(self) -> bool:
+    def sides_with_schema(self) -> tuple[Side, ...]:
+        """The parts of a record whose schemas the search needs."""
+        if self.key is not None:
+            return ("key",) if self.key.can_have_schema else ()
+        return ("value",) if self.compares_fields else ()
+
+    @property
+    def compares_fields(self) -> bool:
         if self.place is Place.ANYWHERE:
             return any(map(_LIKE_COMPARISON.match, self.text.split("&&")))
         return self.place is Place.FIELD
@@ -69,6 +82,9 @@ class Condition:
 
         Call this method and the function on a worker thread. Both raise KafkaError if a regular expression is invalid
         or takes too long."""
+        if (key := self.key) is not None:
+            known = {name: decoder.schema for name, decoder in schemas.items() if decoder is not None}
+            return lambda records: key.select(records, known.get if known else None)
         if self.place is Place.FIELD:
             return self._by_fields(schemas)
         if self.place is Place.REGEX:
@@ -76,7 +92,7 @@ class Condition:
             return _with_part(_anywhere, lambda part: expression.is_in(part.decode("utf-8", "replace")))
         wanted = self.text.encode("utf-8", "surrogateescape").lower()
         by_text = _with_part(_PARTS[self.place], lambda part: wanted in part.lower())
-        if self.needs_schemas:
+        if self.compares_fields:
             # If what follows a `~` is no regular expression, the text was not meant as a comparison.
             with suppress(KafkaError):
                 return _either(by_text, self._by_fields(schemas))
@@ -162,45 +178,18 @@ class _Comparison:
     `steps` is the path of the field, and can lead to several values, as in `items[].name`. The comparison holds if
     `matches(value, wanted)` is true for at least one of them."""
 
-    steps: list[str | int | None]
+    steps: list[Step]
     matches: Callable[[object, str], bool]
     wanted: str
 
     @classmethod
     def parse(cls, text: str) -> _Comparison:
         path, sign, wanted = (*_COMPARISON.split(text, maxsplit=1), "", "")[:3]
-        steps = [_step(found) for found in _STEP.finditer(path.strip().removeprefix("$"))]
+        steps = parse_path(path)
         return cls(steps, _has_part(Expression(wanted.strip())) if sign == "~" else _MATCHES[sign], wanted.strip())
 
     def is_true(self, documents: list[object]) -> bool:
-        """Whether the comparison holds for a record's value.
-
-        `documents` has the decoded value, for Avro possibly twice: without and with the names of union branches. The
-        first document in which the path exists decides."""
-        for document in documents:
-            if values := _at(document, self.steps):
-                return any(self.matches(each, self.wanted) for each in values)
-        return False
-
-
-def _step(found: re.Match[str]) -> str | int | None:
-    """The name of a field, the index of an element, or None for every element."""
-    if found[2] is not None:
-        return found[2].strip()
-    return int(found[1]) if found[1] else None
-
-
-def _at(document: object, steps: list[str | int | None]) -> list[object]:
-    """The values at the path."""
-    values = [document]
-    for step in steps:
-        if isinstance(step, str):
-            values = [value[step] for value in values if isinstance(value, dict) and step in value]
-        elif step is None:
-            values = [each for value in values if isinstance(value, list) for each in value]
-        else:
-            values = [value[step] for value in values if isinstance(value, list) and step < len(value)]
-    return values
+        return any(self.matches(each, self.wanted) for each in values_at(documents, self.steps))
 
 
 def _is_equal(value: object, wanted: str) -> bool:

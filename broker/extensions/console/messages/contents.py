@@ -1,4 +1,4 @@
-"""Keys, values and headers as text: with their schema, as JSON, text or hexadecimal."""
+"""Keys, values and headers as text: with their schema, as a number, JSON, text or hexadecimal."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from enum import StrEnum
 
 import msgspec
 
+from millstream.broker.client.number_types import NumberType
 from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
 from millstream.broker.extensions.schemas.values.framing import Side, data_of, framed
 from millstream.protocol.records import Record
@@ -29,6 +30,7 @@ class Format(StrEnum):
     HEX = "hex"
     AVRO = "avro"
     PROTOBUF = "protobuf"
+    NUMBER = "number"
     NULL = "null"
 
 
@@ -52,9 +54,20 @@ class Content:
     note: str | None = None
 
 
-def read_side(record: Record, side: Side, wanted: Format, characters_max: int | None, schemas: Schemas) -> Content:
+def read_side(
+    record: Record,
+    side: Side,
+    wanted: Format,
+    characters_max: int | None,
+    schemas: Schemas,
+    number_type: NumberType | None = None,
+) -> Content:
     """The record's key or value as text, decoded with its schema if it has one. Call it on a worker thread."""
     data = data_of(record, side)
+    if data is not None and number_type is not None:
+        if (number := number_type.read(data)) is not None:
+            return Content(Format.NUMBER, number, len(data))
+        return replace(read_side(record, side, wanted, characters_max, schemas), note=number_type.mismatch(side))
     named = framed(data, record.headers, side)
     if data is None or named is None or wanted not in (Format.AUTO, Format.JSON):
         return read_content(data, wanted, characters_max)

@@ -14,8 +14,8 @@ from collections.abc import Callable, Sequence
 from millstream.broker.client.record_objects import Decoded, record_line
 from millstream.broker.client.spreadsheets import harmless
 from millstream.broker.extensions.console.messages.contents import Content, Format
-from millstream.broker.extensions.console.messages.message_section import time_text
 from millstream.broker.extensions.console.messages.messages import CompleteMessage, Message
+from millstream.broker.extensions.console.rendering.times import time_text
 from millstream.broker.extensions.schemas.values.record_lines import CSV_COLUMNS
 from millstream.broker.text import plain_text
 

@@ -59,7 +59,7 @@ class FoundRecord:
 
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """Which records are wanted. `schemas` are those that a search for fields can use."""
+    """Which records are wanted. `schemas` are those that the search can use."""
 
     condition: Condition | None = None
     is_committed_only: bool = False
@@ -71,8 +71,7 @@ class Part:
     """The result of searching the batches of one fetch response.
 
     `base_offset` is that of the first batch. `found` has the matching records. `notes` are about batches that cannot be
-    read. `size_bytes` counts what was received and unpacked. `schema_ids` are the schemas that a search for fields
-    needs."""
+    read. `size_bytes` counts what was received and unpacked. `schema_ids` are the schemas that the search needs."""
 
     base_offset: int
     next_offset: int
@@ -139,8 +138,8 @@ def _add(
     part.last_ms = records[-1].timestamp
     if selection.is_committed_only and transaction is not None:
         return
-    if selection.condition is not None and selection.condition.needs_schemas:
-        part.schema_ids |= schema_names(records, ("value",))
+    if selection.condition is not None and (sides := selection.condition.sides_with_schema):
+        part.schema_ids |= schema_names(records, sides)
     if select is not None:
         records = select(records)
     part.found += [FoundRecord(partition, record, transaction) for record in records]

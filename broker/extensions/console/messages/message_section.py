@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from datetime import UTC, datetime, timedelta
 
+from millstream.broker.client.number_types import NumberType
 from millstream.broker.extensions.console.cluster.cluster_views import TopicDetails
 from millstream.broker.extensions.console.messages.condition import Place
 from millstream.broker.extensions.console.messages.contents import CHOICES, Content, Format
 from millstream.broker.extensions.console.messages.found_records import Transaction
 from millstream.broker.extensions.console.messages.messages import Message, MessageQuery, Messages
 from millstream.broker.extensions.console.messages.positions import positions_text
-from millstream.broker.extensions.console.rendering.html import Html, address, element
+from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
     UNKNOWN,
     action,
@@ -23,12 +23,12 @@ from millstream.broker.extensions.console.rendering.layout import (
     size,
     text_field,
 )
+from millstream.broker.extensions.console.rendering.times import time_element, time_field
 from millstream.broker.text import count_text
 
-COLUMNS = ("Time (UTC)", "Partition:offset", "Key", "Value")
+COLUMNS = ("Time", "Partition:offset", "Key")
 COUNTS = (10, 25, 50, 100, 200)
 PREVIEW_CHARACTERS = 400
-EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 FORMAT_NAMES = {
     Format.AUTO: "Automatic",
     Format.JSON: "JSON",
@@ -36,9 +36,12 @@ FORMAT_NAMES = {
     Format.HEX: "Hexadecimal",
     Format.AVRO: "Avro",
     Format.PROTOBUF: "Protobuf",
+    Format.NUMBER: "Number",
 }
+NUMBER_CHOICES = (("", "No"), *((each.value, each.value) for each in NumberType))
 PLACE_NAMES = {
     Place.ANYWHERE: "Anywhere",
+    Place.EXACT_KEY: "Exact key",
     Place.KEY: "In the key",
     Place.VALUE: "In the value",
     Place.HEADERS: "In headers",
@@ -86,7 +89,7 @@ def messages_section(
         ),
         element(
             "div",
-            element("div", *[element("span", name) for name in COLUMNS], class_="columns"),
+            _column_names(query),
             element("div", *rows or [element("p", _why_empty(view, messages, query), class_="empty")], id="list"),
             class_="messages",
         ),
@@ -97,6 +100,12 @@ def messages_section(
         _copying(name, found[0]) if can_change and found and query.count == 1 else None,
         id="messages",
     )
+
+
+def _column_names(query: MessageQuery) -> Html:
+    names = [element("span", path, title=path) for path in query.fields]
+    last = element("span", *names, class_="chosen") if names else element("span", "Value")
+    return element("div", *[element("span", name) for name in COLUMNS], last, class_="columns")
 
 
 def _follow(topic: str, query: MessageQuery, end: str) -> Html:
@@ -147,21 +156,23 @@ def _why_empty(view: TopicDetails, messages: Messages, query: MessageQuery) -> s
         return "The messages were not read."
     if query.condition is None:
         return "There are no messages here."
-    if query.condition.needs_schemas and (prefix := _OF_OTHER_CONSOLES.match(query.condition.text)):
+    if query.exact_key is not None and query.key_type is None:
+        return 'Nothing was found here. If the keys are binary numbers, choose their type under "Keys as numbers".'
+    if query.condition.compares_fields and (prefix := _OF_OTHER_CONSOLES.match(query.condition.text)):
         return f"Nothing was found here. Fields of the value are named without {prefix[0]}"
     return "Nothing was found here."
 
 
-def _summary(messages: Messages, query: MessageQuery) -> str:
+def _summary(messages: Messages, query: MessageQuery) -> str | Html:
     if not messages.end:
         return ""  # nothing was read
     order = "Newest first" if query.is_newest else "Oldest first"
     if query.condition is None:
         return f"{order}." if messages.messages else ""
     summary = f"{order}. Searched {count_text(messages.examined, 'message')}"
-    if messages.reached_ms is not None:
-        summary += f", {'back' if query.is_newest else 'up'} to {time_text(messages.reached_ms)} UTC"
-    return summary + "."
+    if messages.reached_ms is None:
+        return f"{summary}."
+    return join(f"{summary}, {'back' if query.is_newest else 'up'} to ", time_element(messages.reached_ms), ".")
 
 
 def _form(view: TopicDetails, query: MessageQuery, time: str) -> Html:
@@ -199,11 +210,17 @@ def _form(view: TopicDetails, query: MessageQuery, time: str) -> Html:
             "div",
             labelled("Partition", partition_field(view.summary.partitions, "All", chosen)),
             labelled("From offset", number_field("offset", value=offset)),
-            labelled("From time (UTC)", element("input", type="datetime-local", name="time", value=time, step="1")),
+            time_field("From time", time, query.time_ms),
             labelled(
                 "Show as", select("as", [(each.value, FORMAT_NAMES[each]) for each in CHOICES], query.format.value)
             ),
+            labelled("Keys as numbers", select("key_type", NUMBER_CHOICES, query.key_type or "")),
+            labelled("Values as numbers", select("value_type", NUMBER_CHOICES, query.value_type or "")),
             labelled("Messages", select("count", [(str(each), str(each)) for each in counts], str(query.count))),
+            labelled(
+                "Fields in the list",
+                text_field("fields", value=", ".join(query.fields), placeholder="customer.id, items[0].name"),
+            ),
             element(
                 "label",
                 element("input", type="checkbox", name="committed", value="true", checked=query.is_committed_only),
@@ -222,6 +239,9 @@ def _options_text(query: MessageQuery, time: str) -> str:
         f"from offset {query.offset}": query.offset is not None,
         f"from {time}": bool(time),
         f"as {FORMAT_NAMES[query.format]}": query.format is not Format.AUTO,
+        f"keys as {query.key_type}": query.key_type is not None,
+        f"values as {query.value_type}": query.value_type is not None,
+        "chosen fields": bool(query.fields),
         "committed only": query.is_committed_only,
     }
     names = ", ".join([name for name, is_chosen in chosen.items() if is_chosen])
@@ -246,7 +266,7 @@ def parameters(query: MessageQuery) -> dict[str, object]:
     condition = query.condition
     return {
         "partition": query.partition,
-        "as": query.format.value,
+        **_appearance(query),
         "count": query.count,
         "find": None if condition is None else condition.text,
         "find_in": None if condition is None else condition.place.value,
@@ -254,12 +274,20 @@ def parameters(query: MessageQuery) -> dict[str, object]:
     }
 
 
+def _appearance(query: MessageQuery) -> dict[str, object]:
+    """The URL parameters that say how a message is shown."""
+    return {
+        "as": query.format.value,
+        "key_type": query.key_type,
+        "value_type": query.value_type,
+        "fields": ",".join(query.fields),
+    }
+
+
 def message_row(topic: str, message: Message, query: MessageQuery) -> Html:
     value = message.value
     state, meaning = (None, None) if message.transaction is None else TRANSACTIONS[message.transaction]
-    single = address(
-        "topics", topic, partition=message.partition, offset=message.offset, count=1, **{"as": query.format.value}
-    )
+    single = address("topics", topic, partition=message.partition, offset=message.offset, count=1, **_appearance(query))
     headers = [
         element("div", element("dt", name), element("dd", content_text(content))) for name, content in message.headers
     ]
@@ -267,15 +295,10 @@ def message_row(topic: str, message: Message, query: MessageQuery) -> Html:
         "details",
         element(
             "summary",
-            element("span", time_text(message.timestamp_ms), class_="time"),
+            element("span", time_element(message.timestamp_ms), class_="time"),
             element("span", f"{message.partition}:{message.offset}", class_="place", title="partition:offset"),
             element("span", short_text(message.key, UNKNOWN), class_="key", title="key"),
-            element(
-                "span",
-                None if state is None else element("span", state, class_="state", title=meaning),
-                short_text(value, "null"),
-                class_="null" if value.text is None else "value",
-            ),
+            _preview(message, None if state is None else element("span", state, class_="state", title=meaning)),
         ),
         element(
             "div",
@@ -299,6 +322,18 @@ def message_row(topic: str, message: Message, query: MessageQuery) -> Html:
     )
 
 
+def _preview(message: Message, state: Html | None) -> Html:
+    """The chosen fields of the value, or else its beginning. `state` is the label of its transaction."""
+    if message.fields is None:
+        kind = "null" if message.value.text is None else "value"
+        return element("span", state, short_text(message.value, "null"), class_=kind)
+    cells = [
+        element("span", None if place else state, UNKNOWN if text is None else text or "(empty)", data_name=path)
+        for place, (path, text) in enumerate(message.fields.items())
+    ]
+    return element("span", *cells, class_="value chosen")
+
+
 def short_text(content: Content, null: str) -> str:
     """A one-line preview of a key or value. `null` is the text to show if the content is null."""
     if content.text is None:
@@ -319,12 +354,3 @@ def content_text(content: Content) -> Html:
     if content.text is None:
         return element("span", "null", class_="null")
     return element("pre", content.text or "(empty)", tabindex="0", title=content.note)
-
-
-def time_text(milliseconds: int) -> str:
-    """A timestamp as a UTC date and time, or in milliseconds if it is outside the range of `datetime`."""
-    try:
-        moment = EPOCH + timedelta(milliseconds=milliseconds)
-    except OverflowError:
-        return f"{milliseconds} ms"
-    return "no time" if milliseconds < 0 else moment.isoformat(" ", "milliseconds").removesuffix("+00:00")

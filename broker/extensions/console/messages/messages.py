@@ -19,6 +19,8 @@ from http import HTTPStatus
 from itertools import islice
 from math import inf
 
+from millstream.broker.client.number_types import NumberType
+from millstream.broker.extensions.console.messages.chosen_fields import chosen_fields
 from millstream.broker.extensions.console.messages.condition import Condition
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_content, read_side
 from millstream.broker.extensions.console.messages.found_records import (
@@ -32,6 +34,7 @@ from millstream.broker.extensions.console.messages.found_records import (
 from millstream.broker.extensions.console.messages.positions import Positions, positions_text
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.schemas.values.decoding import Reasons, SchemaCache, Schemas
+from millstream.broker.extensions.schemas.values.exact_key import ExactKey
 from millstream.broker.extensions.schemas.values.framing import SchemaName, schema_names
 from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.metadata import TopicImage
@@ -48,6 +51,8 @@ SEARCH_PARTITIONS_MAX = 1_000
 # The most bytes of records that are read to build one page, without and with a search.
 BYTES_MAX = 8 * 1024 * 1024
 SEARCH_BYTES_MAX = 64 * 1024 * 1024
+# A search for one key costs little for each byte, and usually has to read the whole topic. It also has `SECONDS_MAX`.
+KEY_SEARCH_BYTES_MAX = 1024 * 1024 * 1024
 # Time limits for reading one page, without and with a search. A search gets less time, because the user can continue it
 # on the next page. A page without a search is only useful if it is complete.
 SECONDS_MAX = 10.0
@@ -79,12 +84,20 @@ class MessageQuery:
     format: Format = Format.AUTO
     condition: Condition | None = None
     is_committed_only: bool = False
+    key_type: NumberType | None = None
+    value_type: NumberType | None = None
+    # The paths of the fields that the list shows.
+    fields: tuple[str, ...] = ()
     # A download has complete values, not only their beginning.
     is_download: bool = False
 
     @property
     def is_newest(self) -> bool:
         return self.offset is None and self.time_ms is None and not self.since
+
+    @property
+    def exact_key(self) -> ExactKey | None:
+        return None if self.condition is None else self.condition.key
 
     @property
     def isolation(self) -> IsolationLevel:
@@ -95,7 +108,8 @@ class MessageQuery:
 class Message:
     """One message as the page shows it.
 
-    `transaction` is None if the message is committed, or was written without a transaction."""
+    `transaction` is None if the message is committed, or was written without a transaction. `fields` are the chosen
+    fields of the value."""
 
     partition: int
     offset: int
@@ -104,6 +118,7 @@ class Message:
     key: Content
     value: Content
     headers: list[tuple[str, Content]]
+    fields: dict[str, str | None] | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,9 +225,12 @@ class _Reading:
         # some clients close their side after the request and still wait for the response.
         self._has_client_left = has_client_left if is_search else lambda: False
         self._bytes_left = SEARCH_BYTES_MAX if is_search else BYTES_MAX
+        if query.exact_key is not None:
+            self._bytes_left = KEY_SEARCH_BYTES_MAX
         self._found_bytes_left = found_bytes_max
         self._clock = asyncio.get_running_loop().time
-        self._ends_at = self._clock() + (SEARCH_SECONDS_MAX if is_search and not query.is_download else SECONDS_MAX)
+        ends_early = is_search and not query.is_download and query.exact_key is None
+        self._ends_at = self._clock() + (SEARCH_SECONDS_MAX if ends_early else SECONDS_MAX)
         self._scans: list[_Scan] = []
         # Partitions that are not read, because their start or end offset is unknown.
         self._unknown: list[int] = []
@@ -369,6 +387,8 @@ class _Reading:
         messages = [present(each, query, schemas) for each in shown]
         reasons = Reasons()
         notes = [content.note for each in messages for content in (each.key, each.value) if content.note]
+        if query.exact_key is not None and not shown:
+            notes += query.exact_key.problems
         return Messages(
             messages=messages,
             notes=[*self._client.notes, *filter(reasons.is_new, notes)],
@@ -427,7 +447,8 @@ def present(found: FoundRecord, query: MessageQuery, schemas: Schemas) -> Messag
         offset=record.offset,
         timestamp_ms=record.timestamp,
         transaction=found.transaction,
-        key=read_side(record, "key", query.format, characters, schemas),
-        value=read_side(record, "value", query.format, characters, schemas),
+        key=read_side(record, "key", query.format, characters, schemas, query.key_type),
+        value=read_side(record, "value", query.format, characters, schemas, query.value_type),
         headers=[(name, read_content(value, Format.AUTO, characters)) for name, value in record.headers],
+        fields=chosen_fields(record, query.fields, schemas),
     )

@@ -26,6 +26,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     select,
     table,
 )
+from millstream.broker.extensions.console.rendering.times import time_field
 from millstream.broker.extensions.console.topics.topic_actions import INT32_MAX
 from millstream.broker.metadata import TopicImage, name_some
 from millstream.broker.network.http import HttpError
@@ -164,7 +165,7 @@ def deletion_form(topic: str, partition_field: Html) -> Html:
         element(
             "form",
             labelled("Messages", select("before", [(each.value, text) for each, text in CHOICES.items()], "")),
-            labelled("Time (UTC)", element("input", type="datetime-local", name="time", step="1")),
+            time_field("Time"),
             labelled("Offset", number_field("offset")),
             labelled("Partition", partition_field),
             element("button", "Preview"),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import TypeVar
 
+from millstream.broker.config.amounts import plain_duration
 from millstream.broker.extensions.console.cluster.cluster_views import SettingView
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.rendering.html import Html, element
@@ -18,8 +19,8 @@ S = TypeVar("S", bound=SettingView)
 async def change_setting(visitor: Visitor, kind: ResourceType, resource: str, form: Mapping[str, str]) -> None:
     """Change one setting from a form. The fields are `name` and `value`. Without a value, the default applies again.
 
-    The broker gets the value as it was typed, like from any other client."""
-    value = form.get("value", "")
+    The broker gets the value as it was typed, except that a duration such as `7d` becomes a number."""
+    value = plain_duration(form.get("name", ""), form.get("value", ""))
     operation = AlterOperation.SET if value.strip() else AlterOperation.DELETE
     change = AlterableConfig(name=form.get("name", "").strip(), config_operation=operation, value=value)
     changed = AlterConfigsResource(resource_type=kind, resource_name=resource, configs=[change])

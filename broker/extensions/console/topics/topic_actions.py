@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from millstream.broker.config.amounts import plain_duration
 from millstream.broker.extensions.console.confirmation import require_name
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.parameters import pairs_of, whole_number
@@ -36,7 +37,7 @@ async def create_topic(visitor: Visitor, form: Form) -> str:
         replication_factor=whole_number(form, "replicas", INT16_MAX) or DEFAULT,
         # As in Kafka, the settings of topics have no spaces at their ends.
         configs=[
-            CreatableTopicConfig(name=key.strip(), value=value.strip())
+            CreatableTopicConfig(name=key.strip(), value=plain_duration(key, value.strip()))
             for key, value in pairs_of(form, "settings", "=")
         ],
     )

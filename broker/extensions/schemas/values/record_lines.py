@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from millstream.broker.client.exact_json import read_number
 from millstream.broker.client.line_files import ONE_LINE_EACH
+from millstream.broker.client.number_types import NumberType
 from millstream.broker.client.producer import InvalidRecord
 from millstream.broker.client.record_objects import plain_field
 from millstream.broker.config.text_files import parse_json
@@ -27,7 +28,10 @@ if TYPE_CHECKING:
 INTEGER_MAX = 2**63 - 1
 FIELDS = {"key", "key_base64", "value", "value_base64", "headers", "partition", "timestamp", "offset"}
 # `consume` also prints these.
-OTHER_FIELDS = {"topic", "key_schema", "value_schema", "key_is_encoded_null", "value_is_encoded_null"}
+OTHER_FIELDS = {
+    "topic",
+    *(f"{side}_{name}" for side in ("key", "value") for name in ("schema", "is_encoded_null", "number_type")),
+}
 # The fields of `kcat -J`, with our names. Those without one are not a part of the record.
 KCAT_FIELDS = {
     **{name: name for name in ("topic", "partition", "offset", "key", "headers")},
@@ -293,6 +297,8 @@ def _side(fields: dict[str, Any], writing: _Writing, headers: list[Header]) -> t
     is_missing = value is None and fields.get(f"{side}_is_encoded_null") is not True
     if is_missing or f"{side}_base64" in fields:
         return _bytes(fields, side), headers
+    if (number_type := fields.get(f"{side}_number_type")) is not None:
+        return _number(value, number_type, side), headers
     if encoder is None:
         if value is None:
             advice = f'{writing.advice}, or remove "{side}_is_encoded_null"'
@@ -314,6 +320,15 @@ def _side(fields: dict[str, Any], writing: _Writing, headers: list[Header]) -> t
     if schema_header(headers, side) is None:
         return encoded.with_prefix(), headers
     return encoded.data, with_schema_header(headers, side, encoded.header())
+
+
+def _number(value: Any, number_type: Any, side: Side) -> bytes:
+    if number_type not in list(NumberType):
+        raise ValueError(f'"{side}_number_type" must be one of {", ".join(NumberType)}')
+    try:
+        return NumberType(number_type).write(str(value))
+    except ValueError as error:
+        raise InvalidRecord(f"its {side} {error}") from None
 
 
 def _is_undecoded(value: Any, headers: list[Header], side: Side) -> bool:

@@ -161,7 +161,7 @@ def alter(
 
     \b
     Examples:
-      millstream configs alter topic orders --set retention.ms=86400000
+      millstream configs alter topic orders --set retention.ms=7d
       millstream configs alter topic orders --append cleanup.policy=compact --delete retention.bytes
       millstream configs alter broker --set log.retention.ms=3600000
       millstream configs alter group billing --set consumer.session.timeout.ms=60000

@@ -14,6 +14,8 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, first_offsets, offsets_at, within_range
+from millstream.broker.config.amounts import duration_ms
+from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import parse_time_ms
 from millstream.broker.tools.cli.output import partition_names, say
 from millstream.protocol import TopicPartition
@@ -86,11 +88,11 @@ def target_options(
     to_offset: Annotated[int | None, typer.Option("--to-offset", min=0, help="Move to this offset.")] = None,
     to_datetime: Annotated[
         str | None,
-        typer.Option("--to-datetime", metavar="TIME", help="Move to the first record at or after this time."),
+        typer.Option("--to-datetime", metavar="TIME", help="Move to the first record from this time, such as -5m."),
     ] = None,
     by_duration: Annotated[
         str | None,
-        typer.Option("--by-duration", metavar="PnDTnHnMnS", help="Move back by this time, such as PT30M or P1DT12H."),
+        typer.Option("--by-duration", metavar="DURATION", help="Move back by this time, such as 30m or P1DT12H."),
     ] = None,
     shift_by: Annotated[
         int | None,
@@ -132,7 +134,9 @@ def target_options(
 
 
 def _milliseconds(duration: str) -> int:
-    """Parse an ISO 8601 duration such as P1DT12H."""
+    """Parse an ISO 8601 duration such as P1DT12H. Under our own names, `30m` works too."""
+    if not current_tool() and (total_ms := duration_ms(duration)) is not None:
+        return total_ms
     match = _DURATION.fullmatch(duration.upper())
     if match is None or not any(match.groups()):
         raise typer.BadParameter(

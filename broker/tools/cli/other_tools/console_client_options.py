@@ -9,6 +9,7 @@ from collections.abc import Collection, Sequence
 
 import typer
 
+from millstream.broker.client.number_types import TYPE_OF_LETTER
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import SCHEMA_REGISTRY_VARIABLE
 from millstream.broker.tools.cli.other_tools.kcat_options import CONNECTION_SETTINGS, spelled_out, with_file_options
@@ -22,7 +23,8 @@ from millstream.broker.tools.cli.records.console_properties import (
     TUNING,
 )
 
-_SCHEMA_TYPES = ("avro", "key=avro", "value=avro")
+# A value of kcat's -s. `>` means big-endian, which is the default, `s` a string, and `$` the end of the data.
+_DESERIALIZER = re.compile(rf"(?:(key|value)=)?(?:(avro)|>?([s{''.join(TYPE_OF_LETTER)}])\$?)")
 _REGISTRY = re.compile(r"-r|--schema-registry(=|$)|(--[a-z-]*property=)?schema\.registry\.url=")
 REGISTRY_NEEDED = (
     "needs the address of the schema registry: add --schema-registry http://127.0.0.1:8081, or set "
@@ -44,9 +46,10 @@ _UNUSED_BY_CONSUMERS = (*_LIBRDKAFKA_TUNING, *PRODUCER_OPTIONS, "enable.idempote
 def consumer_options(arguments: Sequence[str]) -> list[str]:
     """Translate options of other consumers to those of `millstream consume`.
 
-    These are kcat's `-f TEMPLATE`, `-s avro`, `-o s@TIME`, `-o e@TIME`, `-K` and `-X`, and rpk's
+    These are kcat's `-f TEMPLATE`, `-s`, `-o s@TIME`, `-o e@TIME`, `-K` and `-X`, and rpk's
     `--use-schema-registry`."""
     translated: list[str] = []
+    deserializers: list[str] = []
     rest = spelled_out(arguments)
     if "-e" in rest:  # kcat's -G alone never ends
         rest = [argument for argument in rest if argument != "--follow"]
@@ -57,11 +60,7 @@ def consumer_options(arguments: Sequence[str]) -> list[str]:
             # Our own -f means --follow. What follows it here is kcat's template: no topic name has a percent sign.
             argument = "--format"
         elif argument == "-s" and rest:
-            if (schema_type := rest.pop(0)) not in _SCHEMA_TYPES:
-                raise typer.BadParameter("only avro is supported, with --schema-registry", param_hint="-s")
-            _require_registry(arguments, "-s")
-            if "=" in schema_type:
-                say_no_effect(f"-s {schema_type}", "both keys and values are decoded if they have a schema")
+            deserializers.append(rest.pop(0))
             continue
         elif argument.partition("=")[0] == "--use-schema-registry":
             _require_registry(arguments, "--use-schema-registry")
@@ -76,7 +75,28 @@ def consumer_options(arguments: Sequence[str]) -> list[str]:
         elif argument == "-K" and "-C" in arguments and not has_format:
             translated += ["--format", "key-value"]
         translated.append(argument)
+    translated[:0] = _number_options(deserializers, arguments)
     return _with_kafkas_settings(translated, (*CONSUMER_OPTIONS, "enable.auto.commit"), _UNUSED_BY_CONSUMERS)
+
+
+def _number_options(deserializers: Sequence[str], arguments: Sequence[str]) -> list[str]:
+    """Our options for the values of kcat's -s. The last one for the key counts, and the last one for the value."""
+    chosen: dict[str, str] = {}
+    for text in deserializers:
+        found = _DESERIALIZER.fullmatch(text)
+        if found is None:
+            raise typer.BadParameter(
+                f"{text!r} is not supported. Use avro, s for text, or one big-endian number: b, h, i or q for 8 to 64 "
+                "bits, their capitals without a sign, or d for a double. For example: -s key=i -s value=q",
+                param_hint="-s",
+            )
+        chosen |= dict.fromkeys([found[1]] if found[1] else ["key", "value"], found[2] or found[3])
+    numbers = {side: TYPE_OF_LETTER[name] for side, name in chosen.items() if name in TYPE_OF_LETTER}
+    if with_schema := [side for side, name in chosen.items() if name == "avro"]:
+        _require_registry(arguments, "-s")
+        if len(with_schema) == 1 and not numbers:
+            say_no_effect(f"-s {with_schema[0]}=avro", "both keys and values are decoded if they have a schema")
+    return [f"--{side}-type={kind}" for side, kind in numbers.items()]
 
 
 def producer_options(arguments: Sequence[str]) -> list[str]:

@@ -61,7 +61,9 @@ _CLASSES = {
 }
 # Confluent's console clients for values with a schema.
 _SCHEMA_SCRIPT = re.compile(r"kafka-(?:avro|protobuf|json-schema)-console-(consume|produce)r")
-_SINGULARS = ("topic", "group", "user", "acl", "partition", "transaction", "quota", "mirror", "feature", "record")
+_SINGULARS = (
+    "topic", "group", "user", "acl", "partition", "transaction", "quota", "mirror", "feature", "record", "schema",
+)  # fmt: skip
 _VERBS = {"ls": "list", "rm": "delete", "show": "describe"}
 _INSTEAD: Mapping[tuple[str, ...], str] = {
     ("topics", "alter-config"): "configs alter topic orders --set retention.ms=3600000",

@@ -61,6 +61,10 @@ class Properties:
     def text(self, name: str, default: str = "") -> str:
         return self._unread.pop(name, default)
 
+    def peek(self, name: str) -> str:
+        """Like `text`, but the value can be read again."""
+        return self._unread.get(name, "")
+
     def flag(self, name: str, *, default: bool = False) -> bool:
         value = self.text(name, str(default)).strip().lower()
         if value not in ("true", "false"):

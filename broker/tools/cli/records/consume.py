@@ -5,11 +5,11 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, nullcontext
 from enum import StrEnum
 from functools import cache
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -17,8 +17,9 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Batches, Progress
 from millstream.broker.client.errors import Unreachable
 from millstream.broker.client.group_consumer import GroupConsumer
-from millstream.broker.client.record_objects import Decode, no_schema
-from millstream.broker.extensions.schemas.values.framing import Side, framed
+from millstream.broker.client.number_types import NumberType
+from millstream.broker.client.record_objects import Decode, Decoded, no_schema
+from millstream.broker.extensions.schemas.values.framing import Side, data_of, framed
 from millstream.broker.text import unescaped
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import (
@@ -41,11 +42,15 @@ from millstream.broker.tools.cli.records.record_formats import (
     Formatter,
     Template,
     formatter,
+    number_type_of,
     parse_format,
 )
 from millstream.broker.tools.cli.records.subscription import Subscription, Wanted
 from millstream.broker.tools.cli.topics.patterns import chosen_topics, pattern_of
 from millstream.protocol.records import Record
+
+if TYPE_CHECKING:
+    from millstream.broker.tools.cli.records.key_search import KeySearch
 
 
 class IsolationLevel(StrEnum):
@@ -65,7 +70,7 @@ def consume_topic(
             "-o",
             metavar="POSITION",
             help="Where to start: beginning, end, an offset, -N for the last N records of each partition, "
-            "an ISO 8601 time, or @ and milliseconds since 1970.",
+            "-5m for five minutes ago, an ISO 8601 time, or @ and milliseconds since 1970.",
         ),
     ] = BEGINNING,
     until: Annotated[
@@ -74,6 +79,9 @@ def consume_topic(
     ] = None,
     partition: Annotated[
         list[int] | None, typer.Option("--partition", "-p", min=0, help="Read only this partition. Can be repeated.")
+    ] = None,
+    key: Annotated[
+        str | None, typer.Option("--key", "-k", help="Print only the records with exactly this key.")
     ] = None,
     max_messages: Annotated[
         int | None, typer.Option("--max-messages", "-n", min=1, help="Stop after this many records.")
@@ -100,6 +108,13 @@ def consume_topic(
     key_separator: Annotated[
         str, typer.Option("--key-separator", "-K", help="Printed between key and value with --format key-value.")
     ] = "\t",
+    key_type: Annotated[
+        NumberType | None,
+        typer.Option("--key-type", metavar="TYPE", help=f"Keys are big-endian numbers: {', '.join(NumberType)}."),
+    ] = None,
+    value_type: Annotated[
+        NumberType | None, typer.Option("--value-type", metavar="TYPE", help="The same for values.")
+    ] = None,
     group: Annotated[
         str | None,
         typer.Option(
@@ -127,6 +142,9 @@ def consume_topic(
 
     With --schema-registry, keys and values that have a schema are printed as JSON, and all others as they are.
 
+    --key searches all partitions, from --from on. With --key-type, it is a number. With --schema-registry, it also
+    finds keys that have a schema: type them as they are printed.
+
     A template has these fields: %k key, %s value, %h headers, %t topic, %p partition, %o offset, %T timestamp in
     milliseconds, %K and %S sizes in bytes. It needs a \\n for a new line.
 
@@ -135,6 +153,8 @@ def consume_topic(
       millstream consume orders
       millstream consume orders --schema-registry http://127.0.0.1:8081 --json | jq .value.id
       millstream consume orders --format '%p %o %k %s\\n'
+      millstream consume orders --key 42 --from -2h
+      millstream consume word-counts --value-type int64 --format key-value
       millstream consume orders --from end --follow --format full
       millstream consume orders --from 2026-01-31T12:00:00 --max-messages 10 --json
       millstream consume orders --group billing --follow
@@ -149,16 +169,26 @@ def consume_topic(
     kind = Format.JSON if as_json else parse_format(format)
     properties = Properties(dict(parse_pairs(console_properties or (), option="--formatter-property")))
     like_kafka = not properties.flag(KEEPS_OWN_STYLE) and current_tool() and kind is Format.VALUE
+    search = None
+    if key is not None:
+        if group is not None:
+            raise typer.BadParameter("with --group, the group would skip all other records", param_hint="--key")
+        # Imported late: it loads the encoders of schemas.
+        from millstream.broker.tools.cli.records.key_search import KeySearch
+
+        search = KeySearch(
+            client, key, key_type or number_type_of(properties.peek("key.deserializer")), schema_registry
+        )
     line_of = formatter(
         kind,
         unescaped(key_separator),
         properties=properties,
-        decode=_decoder(client, schema_registry, properties),
+        decode=_with_numbers(_decoder(client, schema_registry, properties), {"key": key_type, "value": value_type}),
         for_terminal=sys.stdout.isatty(),
         style=KCAT_STYLE if shows_null else KAFKA_STYLE if like_kafka else OWN_STYLE,
     )
     line_end = b"" if isinstance(kind, Template) else properties.data("line.separator", "\n")
-    printer = _Printer(line_of, line_end, 0 if properties.text("max.messages") else max_messages, timeout_ms)
+    printer = _Printer(line_of, line_end, 0 if properties.text("max.messages") else max_messages, timeout_ms, search)
     read_committed = isolation_level is IsolationLevel.READ_COMMITTED
     _read(client, Wanted(topic, regex, partition, start, group, read_committed, follow, until_ms), properties, printer)
 
@@ -198,6 +228,23 @@ def _decoder(client: Client, schema_registry: str | None, properties: Properties
     return ValueDecoder(registry_of(client, schema_registry))
 
 
+def _with_numbers(decode: Decode, types: Mapping[Side, NumberType | None]) -> Decode:
+    """Reads keys or values as numbers of the chosen type. `decode` gets the others."""
+    if not any(types.values()):
+        return decode
+    say_once = cache(say)
+
+    def read(record: Record, side: Side) -> Decoded | None:
+        kind, data = types[side], data_of(record, side)
+        if kind is not None and data is not None:
+            if (text := kind.read(data)) is not None:
+                return Decoded(None, text, kind)
+            say_once(kind.mismatch(side))
+        return decode(record, side)
+
+    return read
+
+
 def _hinting_at_registry() -> Decode:
     """Decodes nothing, but names the option at the first value that seems to have a schema."""
     say_once = cache(say)
@@ -233,9 +280,12 @@ def _ended_well(client: Client, member: GroupConsumer | None, *, follow: bool) -
 
 
 class _Printer:
-    """Prints up to `limit` records, and stops if none arrives for `timeout_ms`."""
+    """Prints up to `limit` records, all or those of a `search`, and stops if none arrives for `timeout_ms`."""
 
-    def __init__(self, line_of: Formatter, line_end: bytes, limit: int | None, timeout_ms: int | None) -> None:
+    def __init__(
+        self, line_of: Formatter, line_end: bytes, limit: int | None, timeout_ms: int | None, search: KeySearch | None
+    ) -> None:
+        self._search = search
         self._line_of = line_of
         self._line_end = line_end
         self._limit = limit
@@ -257,16 +307,21 @@ class _Printer:
         total = None if sys.stdout.isatty() else progress.remaining()
         with progress_bar("Consuming", total=total) if total else nullcontext(_no_progress) as advance:
             for (topic, partition), records in batches:
-                taken = records if limit is None else records[: limit - self.count]
+                advance(len(records))
+                found = records if self._search is None else self._search.select(records)
+                if not found:
+                    continue
+                taken = found if limit is None else found[: limit - self.count]
                 lines = self._line_end.join([line_of(topic, partition, record) for record in taken] + [b""])
                 with self._interrupts.deferred():
                     out.write(lines)
                     out.flush()
                     progress.positions[topic, partition] = taken[-1].offset + 1
                     self.count += len(taken)
-                advance(len(taken))
                 if self.count == limit:
                     break
+        if self._search is not None and not self.count:
+            self._search.explain_empty_result()
 
 
 def _no_progress(size: int) -> None:

@@ -26,7 +26,9 @@ def checked_start(text: str) -> str:
     start = text.removesuffix(":end")  # rpk's form START:end; we stop at the end anyway
     start = _OTHER_WORDS.get(start, start)
     if start not in (BEGINNING, END) and not _NUMBER.fullmatch(start):
-        _time_ms(start)
+        time_ms = _time_ms(start)
+        if start.startswith("-"):
+            return f"@{time_ms}"  # a partition that a group assigns later must start at the same time
     return start
 
 

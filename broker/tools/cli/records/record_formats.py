@@ -4,26 +4,26 @@ from __future__ import annotations
 
 import datetime
 import re
-import struct
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import StrEnum
 
 import typer
 
+from millstream.broker.client.number_types import NumberType
 from millstream.broker.client.record_objects import Decode, Decoded, no_schema, record_line
 from millstream.broker.extensions.schemas.values.framing import Side
-from millstream.broker.text import java_double_text, plain_text
+from millstream.broker.text import plain_text
 from millstream.broker.tools.cli.output import say_no_effect, visible_json
 from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.protocol.records import Record
 
 Formatter = Callable[[str, int, Record], bytes]
 _NUMBERS = {
-    "ShortDeserializer": ">h",
-    "IntegerDeserializer": ">i",
-    "LongDeserializer": ">q",
-    "DoubleDeserializer": ">d",
+    "ShortDeserializer": NumberType.INT16,
+    "IntegerDeserializer": NumberType.INT32,
+    "LongDeserializer": NumberType.INT64,
+    "DoubleDeserializer": NumberType.DOUBLE,
 }
 
 
@@ -165,21 +165,19 @@ def _fields(properties: Properties, decode: Decode, style: Style, *, for_termina
 
 def _deserializer(java_class: str) -> Callable[[bytes], bytes]:
     """Data whose size is not that of the number stays as it is."""
-    name = java_class.strip().rpartition(".")[2]
-    if not name:
+    kind = number_type_of(java_class)
+    if kind is None:
         return lambda data: data
-    if name not in _NUMBERS:
+    return lambda data: (kind.read(data) or "").encode() or data
+
+
+def number_type_of(java_class: str) -> NumberType | None:
+    """The type that one of Kafka's deserializers reads. None without a class. Raises typer.BadParameter."""
+    name = java_class.strip().rpartition(".")[2]
+    if name and name not in _NUMBERS:
         known = ", ".join(["StringDeserializer", *_NUMBERS])
         raise typer.BadParameter(f"{name} is not one of {known}. --json shows other bytes as value_base64")
-    layout = struct.Struct(_NUMBERS[name])
-
-    def text_of(data: bytes) -> bytes:
-        if len(data) != layout.size:
-            return data
-        (number,) = layout.unpack(data)
-        return java_double_text(number).encode() if isinstance(number, float) else b"%d" % number
-
-    return text_of
+    return _NUMBERS.get(name)
 
 
 def _terminal_text(data: bytes) -> bytes:

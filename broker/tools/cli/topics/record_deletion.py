@@ -64,6 +64,7 @@ def delete(
     \b
     Examples:
       millstream records delete orders --to-datetime 2026-01-31T12:00:00
+      millstream records delete orders --to-datetime -7d
       millstream records delete orders:0 --to-offset 5000 --yes
       millstream records delete --file offsets.json --dry-run
     """

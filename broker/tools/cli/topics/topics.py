@@ -131,7 +131,7 @@ def create_topic(
 
     \b
     Examples:
-      millstream topics create orders --partitions 6
+      millstream topics create orders --partitions 6 -c retention.ms=7d
       millstream topics create users -c cleanup.policy=compact -c retention.ms=-1
     """
     settings = parse_settings(config or [], option="--config")
@@ -435,10 +435,10 @@ def offsets(
         typer.Option(
             "--at",
             metavar="TIME",
-            help="Show the offset of the first record at or after this time. TIME is an ISO 8601 time, @ and "
-            "milliseconds since 1970, earliest, latest, or max-timestamp (the record with the latest timestamp). "
-            "Tiered storage adds earliest-local (the first record on the leader's disk) and latest-tiered (the last "
-            "one in the object store).",
+            help="Show the offset of the first record at or after this time. TIME is -5m for five minutes ago, an ISO "
+            "8601 time, @ and milliseconds since 1970, earliest, latest, or max-timestamp (the record with the latest "
+            "timestamp). Tiered storage adds earliest-local (the first record on the leader's disk) and latest-tiered "
+            "(the last one in the object store).",
         ),
     ] = None,
     as_json: Json = False,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from urllib.parse import quote
 
 import pytest
 from confluent_kafka.admin import (
@@ -21,6 +22,7 @@ from support.processes.ports import free_ports
 from support.processes.secure_broker import ALICE, PASSWORD, SecureBroker
 
 from millstream.broker.cluster import write_first_users
+from millstream.broker.tools.cli.app import run
 from millstream.wal import OsFilesystem
 
 pytestmark = pytest.mark.slow
@@ -85,6 +87,10 @@ def test_users_may_read_and_change_what_acls_allow(url: str) -> None:
             other.get_subjects()
         assert refused.value.http_status_code == 401
 
+    as_reader = ["--schema-registry", url.replace("//", f"//reader:{PASSWORDS['reader']}@")]
+    assert run(["schemas", "describe", "a", *as_reader]) == 0
+    assert run(["schemas", "delete", "a", *as_reader]) == run(["schemas", "list", "--schema-registry", url]) == 1
+
 
 @pytest.mark.own_network
 def test_clients_on_other_machines_use_tls_with_the_certificate_of_the_listener(tmp_path: Path) -> None:
@@ -104,3 +110,9 @@ def test_clients_on_other_machines_use_tls_with_the_certificate_of_the_listener(
 
         with pytest.raises(Exception, match="CERTIFICATE_VERIFY_FAILED"):
             SchemaRegistryClient(settings).get_subjects()
+
+        trust = tmp_path / "trust.properties"
+        trust.write_text(f"security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.location={broker.authority}")
+        login = f"{ALICE}:{quote(PASSWORD, safe='')}"
+        command = ["schemas", "describe", "a", "--schema-registry", f"https://{login}@127.0.0.1:{port}"]
+        assert (run([*command, "--command-config", str(trust)]), run(command)) == (0, 1)

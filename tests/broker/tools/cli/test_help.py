@@ -61,3 +61,11 @@ def test_help_of_bench_is_short_and_says_where_the_rest_is(help_of):
     assert len(short.splitlines()) < 50 and HELP_ALL in short
     assert all(f"│ {option}" in short for option in MAIN_OPTIONS["bench"])
     assert "│ --payload-file FILE" in long and "│ --payload-file" not in short
+
+
+def test_help_lists_every_command_once_with_the_everyday_ones_first(help_of):
+    panels = help_of("--help").split("Commands")[-1].split("╭")
+    names = [re.findall(r"^│ ([a-z]+)  ", panel, re.MULTILINE) for panel in panels]
+
+    assert sorted(name for panel in names for name in panel) == sorted(SUMMARIES)
+    assert {"produce", "consume", "topics", "configs"} <= set(names[0]) and not {"recover", "config"} & set(names[0])

@@ -1,0 +1,321 @@
+"""`millstream schemas`: the subjects of any registry that has Confluent's REST API."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Annotated, Any
+from urllib.parse import quote
+
+import msgspec
+import typer
+
+from millstream.broker.client.client import Client, parse_addresses
+from millstream.broker.client.errors import ClientError, InvalidArgument
+from millstream.broker.client.registry import LEVELS, SCHEMA_TYPES, RegistryClient, RegistryRefused, type_of_file
+from millstream.broker.config.text_files import TextFileError, read_text_file
+from millstream.broker.tools.cli.options import (
+    DEFAULT_BOOTSTRAP,
+    SCHEMA_REGISTRY_VARIABLE,
+    Json,
+    NamesOnly,
+    SchemaRegistry,
+    Yes,
+    confirm,
+    did_you_mean,
+    with_options,
+)
+from millstream.broker.tools.cli.output import counted, say, show, show_json, show_result, show_rows
+from millstream.broker.tools.cli.records.registry_client import registry_of
+
+DEFAULT_REGISTRY = "http://127.0.0.1:8081"
+MODES = ("readwrite", "readonly", "readonly_override", "import")
+CONFIRMATION = "delete schemas"
+_REFERENCE = re.compile(r"([^=]+)=(.+):([0-9]{1,9})")
+
+app = typer.Typer(
+    no_args_is_help=True,
+    help="List, describe, create, check and delete the schemas of a schema registry.\n\n"
+    f"The registry is {DEFAULT_REGISTRY}, unless --schema-registry names another one. That option is required with "
+    "another --bootstrap-server. The URL can have USER:PASSWORD@, and https uses the trust store of --command-config.",
+)
+
+Subject = Annotated[str, typer.Argument(help="Name of the subject, such as orders-value.")]
+# The body of a request that registers, finds or checks a schema.
+SchemaRequest = dict[str, Any]
+
+
+def _schema_options(
+    file: Annotated[str, typer.Argument(help="File with the schema.")],
+    kind: Annotated[
+        str | None,
+        typer.Option(
+            "--type",
+            metavar="|".join(SCHEMA_TYPES),
+            help="Type of the schema. Not needed for .avsc and .proto files, or for a JSON Schema with $schema.",
+        ),
+    ] = None,
+    reference: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--reference", metavar="NAME=SUBJECT:VERSION", help="A schema that this one refers to. Can be repeated."
+        ),
+    ] = None,
+) -> SchemaRequest:
+    try:
+        text = read_text_file(file).replace("\r\n", "\n")
+    except TextFileError as error:
+        raise InvalidArgument(f"{file} {error}") from None
+    kind = kind or type_of_file(file) or ("json" if _declares_json_schema(text) else None)
+    if kind is None:
+        raise InvalidArgument(f"the name of {file} does not tell its type: add --type {'|'.join(SCHEMA_TYPES)}")
+    references = [_reference(each) for each in reference or ()]
+    return {"schema": text, "schemaType": _one_of(SCHEMA_TYPES, kind, "--type"), "references": references}
+
+
+@app.command("list")
+def list_subjects(
+    client: Client, schema_registry: SchemaRegistry = None, names: NamesOnly = False, as_json: Json = False
+) -> None:
+    """List the subjects.
+
+    \b
+    Examples:
+      millstream schemas list
+      millstream schemas list --schema-registry https://alice:PASSWORD@registry:8081
+    """
+    subjects = sorted(_registry(client, schema_registry).get("/subjects") or ())
+    if names and not as_json:
+        show(*subjects)
+        return
+    rows = [{"subject": each} for each in subjects]
+    show_rows(rows, columns={"subject": "SUBJECT"}, as_json=as_json, empty="There are no subjects.")
+
+
+@app.command("describe")
+def describe(
+    client: Client,
+    subject: Subject,
+    version: Annotated[int | None, typer.Option("--version", min=1, help="Show this version, not the latest.")] = None,
+    schema_registry: SchemaRegistry = None,
+    as_json: Json = False,
+) -> None:
+    """Show the versions and the compatibility level of a subject, and one of its schemas.
+
+    \b
+    Examples:
+      millstream schemas describe orders-value
+      millstream schemas describe orders-value --version 1 --json | jq -r .schema
+    """
+    registry, path = _registry(client, schema_registry), f"/subjects/{_quoted(subject)}/versions"
+    versions = registry.get(path)
+    found = versions and registry.get(f"{path}/{version or 'latest'}")
+    if not found:
+        raise _not_found(registry, subject, version)
+    described = {
+        "subject": subject,
+        "version": found["version"],
+        "id": found["id"],
+        "type": found.get("schemaType", "AVRO"),
+        "compatibility": _level(registry, subject),
+        "versions": versions,
+        "references": found.get("references") or [],
+        "schema": found["schema"],
+    }
+    if as_json:
+        show_json(described)
+        return
+    columns = ("subject", "version", "id", "type", "compatibility", "versions")
+    show_rows([described], columns={name: name.upper() for name in columns}, as_json=False)
+    show(*("Refers to {name}={subject}:{version}".format_map(each) for each in described["references"]))
+    show("", *_indented(found["schema"]).expandtabs().splitlines())
+
+
+@app.command("create")
+@with_options(_schema_options)
+def create(
+    client: Client,
+    subject: Subject,
+    request: SchemaRequest,
+    schema_registry: SchemaRegistry = None,
+    as_json: Json = False,
+) -> None:
+    """Register a schema as the next version of a subject, unless the subject has it already.
+
+    \b
+    Examples:
+      millstream schemas create orders-value order.avsc
+      millstream schemas create items-value item.json --type json
+      millstream schemas create parcels-value parcel.proto --reference address.proto=address:1
+    """
+    registry, path = _registry(client, schema_registry), f"/subjects/{_quoted(subject)}"
+    before = registry.get(f"{path}/versions") or ()
+    registered = registry.ask("POST", f"{path}/versions", request)
+    # Older registries answer only with the id.
+    found = registered if "version" in registered else registry.ask("POST", path, request)
+    if found is None:
+        raise ClientError(f"the schema registry accepted the schema of {subject}, but does not show it")
+    is_new = found["version"] not in before
+    place = f"version {found['version']} of {subject}, with the id {registered['id']}"
+    show_result(
+        {"subject": subject, "version": found["version"], "id": registered["id"], "created": is_new},
+        f"Created {place}." if is_new else f"Nothing was changed: this schema is {place}.",
+        as_json=as_json,
+    )
+
+
+@app.command("check")
+@with_options(_schema_options)
+def check(
+    client: Client,
+    subject: Subject,
+    request: SchemaRequest,
+    schema_registry: SchemaRegistry = None,
+    as_json: Json = False,
+) -> None:
+    """Check whether a schema is compatible with a subject, without registering it. If not, the exit code is 1.
+
+    \b
+    Example:
+      millstream schemas check orders-value order.avsc
+    """
+    registry = _registry(client, schema_registry)
+    versions = registry.get(f"/subjects/{_quoted(subject)}/versions")
+    result = registry.ask("POST", f"/compatibility/subjects/{_quoted(subject)}/versions?verbose=true", request)
+    if result is None:  # some registries only check against a subject that exists
+        raise ClientError(f"{registry.address} cannot check this schema") if versions else _not_found(registry, subject)
+    is_compatible, reasons = result.get("is_compatible") is True, result.get("messages") or []
+    if as_json:
+        show_json({"subject": subject, "compatible": is_compatible, "reasons": reasons})
+    elif not is_compatible:
+        show(*map(str, reasons))
+    elif versions:
+        say(f"The schema is compatible with {subject}.")
+    else:
+        say(f"There is no subject {subject} yet, so the schema was compared with nothing.")
+    if not is_compatible:
+        raise ClientError(f"the schema is not compatible with {subject}" if versions else "the schema is not valid")
+
+
+@app.command("alter")
+def alter(
+    client: Client,
+    subject: Annotated[str | None, typer.Argument(help="Name of the subject. Default: the whole registry.")] = None,
+    compatibility: Annotated[
+        str | None, typer.Option("--compatibility", metavar="LEVEL", help=f"One of {', '.join(LEVELS)}.")
+    ] = None,
+    mode: Annotated[str | None, typer.Option("--mode", metavar="MODE", help=f"One of {', '.join(MODES)}.")] = None,
+    schema_registry: SchemaRegistry = None,
+    as_json: Json = False,
+) -> None:
+    """Set the compatibility level or the mode of a subject, or of the whole registry.
+
+    \b
+    Examples:
+      millstream schemas alter orders-value --compatibility full
+      millstream schemas alter --mode readonly
+    """
+    if (compatibility is None) == (mode is None):
+        raise typer.BadParameter("give exactly one of --compatibility and --mode")
+    name, path, choices = ("compatibility", "/config", LEVELS) if mode is None else ("mode", "/mode", MODES)
+    value = _one_of(choices, compatibility or mode or "", f"--{name}")
+    path += "" if subject is None else f"/{_quoted(subject)}"
+    _registry(client, schema_registry).ask("PUT", path, {name: value})
+    message = f"The {name} of {subject or 'the registry'} is now {value}."
+    show_result({"subject": subject, name: value}, message, as_json=as_json)
+
+
+@app.command("delete")
+def delete(
+    client: Client,
+    subject: Subject,
+    version: Annotated[int | None, typer.Option("--version", min=1, help="Delete only this version.")] = None,
+    permanent: Annotated[
+        bool, typer.Option("--permanent", help="Also remove the ids, so that records may become unreadable.")
+    ] = False,
+    yes: Yes = False,
+    schema_registry: SchemaRegistry = None,
+    as_json: Json = False,
+) -> None:
+    """Delete a subject, or one of its versions.
+
+    Consumers can still get the schemas by their ids, except after --permanent, which asks for a confirmation.
+
+    \b
+    Examples:
+      millstream schemas delete orders-value --version 2
+      millstream schemas delete orders-value --permanent --yes
+    """
+    registry = _registry(client, schema_registry)
+    path = f"/subjects/{_quoted(subject)}" + (f"/versions/{version}" if version else "")
+    if permanent and not yes:
+        say(f"Records that were written with these schemas of {subject} may become unreadable.")
+        confirm(CONFIRMATION, otherwise="nothing was deleted")
+    # A registry removes only what was deleted softly before.
+    deleted = registry.ask("DELETE", path)
+    if permanent:
+        deleted = registry.ask("DELETE", f"{path}?permanent=true")
+    if deleted is None:
+        raise _not_found(registry, subject, version)
+    versions = [version] if version else deleted
+    what = f"version {version}" if version else counted(len(versions), "version")
+    message = f"Deleted {what} of {subject}{' permanently' if permanent else ''}."
+    show_result({"subject": subject, "versions": versions, "permanent": permanent}, message, as_json=as_json)
+
+
+def _registry(client: Client, url: str | None) -> RegistryClient:
+    """The default registry belongs to the default broker. A command for another cluster must not change it."""
+    if not url and list(client.bootstrap.addresses) != parse_addresses(DEFAULT_BOOTSTRAP):
+        advice = f"add --schema-registry URL, or set {SCHEMA_REGISTRY_VARIABLE}"
+        raise InvalidArgument(f"the address of this cluster's schema registry is not known: {advice}")
+    return registry_of(client, url or DEFAULT_REGISTRY)
+
+
+def _quoted(subject: str) -> str:
+    if not subject.strip():
+        raise InvalidArgument("the name of the subject is empty")
+    return quote(subject, safe="", errors="surrogateescape")
+
+
+def _one_of(choices: Sequence[str], word: str, option: str) -> str:
+    """The word in capitals, as a registry has it."""
+    if word.lower() not in choices:
+        raise typer.BadParameter(f"{word!r} is not one of {', '.join(choices)}", param_hint=option)
+    return word.upper()
+
+
+def _declares_json_schema(text: str) -> bool:
+    with suppress(msgspec.DecodeError, RecursionError):
+        return "json-schema.org/" in str(msgspec.json.decode(text, type=dict).get("$schema"))
+    return False
+
+
+def _reference(text: str) -> dict[str, str | int]:
+    found = _REFERENCE.fullmatch(text)
+    if found is None:
+        raise typer.BadParameter(f"{text!r} must have the form NAME=SUBJECT:VERSION", param_hint="--reference")
+    return {"name": found[1], "subject": found[2], "version": int(found[3])}
+
+
+def _level(registry: RegistryClient, subject: str) -> str | None:
+    """The compatibility level that applies. None if the registry does not tell it to this user."""
+    with suppress(RegistryRefused):
+        config = registry.get(f"/config/{_quoted(subject)}?defaultToGlobal=true") or registry.get("/config") or {}
+        return config.get("compatibilityLevel")
+    return None
+
+
+def _indented(schema: str) -> str:
+    """Registries store Avro and JSON Schema in one line. Protobuf stays as it is."""
+    with suppress(msgspec.DecodeError, RecursionError):
+        return msgspec.json.format(schema, indent=2)
+    return schema
+
+
+def _not_found(registry: RegistryClient, subject: str, version: int | None = None) -> ClientError:
+    subjects = registry.get("/subjects") or ()
+    if version and subject in subjects:
+        return ClientError(f"subject {subject} has no version {version}")
+    question = did_you_mean(subject, subjects)
+    return ClientError(f"the schema registry at {registry.address} has no subject {subject}{question}")
