@@ -8,7 +8,7 @@ dynamic changes are kept as layers, so that DescribeConfigs can report the sourc
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from typing import Any
@@ -91,6 +91,8 @@ from millstream.protocol.config_numbers import ConfigSource
 Layers = Mapping[ConfigSource, Mapping[str, str]]
 
 MIN_ISR = "min.insync.replicas"
+# Prefixes of keys that are meant for other programs. They are ignored, even if they resemble a setting.
+OF_OTHERS = ("confluent.", "schema.registry.url")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -133,7 +135,9 @@ class BrokerConfig(
 
         Raises ConfigError for an unknown key, or an invalid or unsupported value.
         """
-        static, kafka_only = {}, {}
+        if unknown := unknown_settings(properties):
+            raise joined(unknown)
+        static, kafka_only, of_others = {}, {}, []
         ignorable = UNSUPPORTED.keys() & map(str.strip, properties.get(IGNORE_UNSUPPORTED, "").split(","))
         ignored = [key for key in properties if without_listener(key) in ignorable]
         properties = {key: text for key, text in properties.items() if key not in ignored}
@@ -143,10 +147,12 @@ class BrokerConfig(
             elif is_kafka_only(key):
                 kafka_only[key] = text
             else:
-                raise unknown_name(key, [*BROKER_DEFINITIONS, *kafka_only_names()], "broker setting")
+                of_others.append(key)
         if static.get("authorizer.class.name", "").strip() in OLDER_AUTHORIZERS:
             static["authorizer.class.name"] = STANDARD_AUTHORIZER
         warnings = check_kafka_only(kafka_only, static)
+        if of_others:
+            warnings.append(f"these settings are for Confluent Platform, and are ignored: {', '.join(of_others)}")
         if ignored:
             warnings.append(f"these settings are ignored because of {IGNORE_UNSUPPORTED}: {', '.join(ignored)}")
         inert = {key: text for key, text in kafka_only.items() if key in INERT_DEFINITIONS}
@@ -248,6 +254,22 @@ BROKER_DEFINITIONS: Mapping[str, Definition] = definitions_of(BrokerConfig)
 
 # All settings that DescribeConfigs returns, including those without effect.
 DESCRIBED_DEFINITIONS: Mapping[str, Definition] = {**BROKER_DEFINITIONS, **INERT_DEFINITIONS}
+
+
+def is_setting(key: str) -> bool:
+    """Whether this broker or Kafka has the setting."""
+    return key in BROKER_DEFINITIONS or is_kafka_only(key) or key.startswith((LISTENER_PREFIX, STORE_PREFIX))
+
+
+def unknown_settings(keys: Iterable[str]) -> list[ConfigError]:
+    """An error for each key that is neither a setting nor meant for another program."""
+    unknown = [key for key in keys if not is_setting(key) and not key.startswith(OF_OTHERS)]
+    return [unknown_name(key, [*BROKER_DEFINITIONS, *kafka_only_names()], "broker setting") for key in unknown]
+
+
+def joined(errors: Sequence[ConfigError]) -> ConfigError:
+    """One error with a line for each of `errors`."""
+    return ConfigError("\n".join(map(str, errors)), key=errors[0].key)
 
 
 def _assemble(static: Mapping[str, str], inert: Mapping[str, str], warnings: list[str]) -> BrokerConfig:

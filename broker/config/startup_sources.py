@@ -11,13 +11,18 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from millstream.broker.config.broker_config import BROKER_DEFINITIONS, BrokerConfig
+from millstream.broker.config.broker_config import (
+    BROKER_DEFINITIONS,
+    OF_OTHERS,
+    BrokerConfig,
+    is_setting,
+    joined,
+    unknown_settings,
+)
 from millstream.broker.config.definition import ConfigError, nearest_name
-from millstream.broker.config.kafka_compat_settings import is_kafka_only, kafka_only_names
-from millstream.broker.config.listener_security import LISTENER_PREFIX
+from millstream.broker.config.kafka_compat_settings import kafka_only_names
 from millstream.broker.config.listeners import on_every_interface, with_port
 from millstream.broker.config.properties import read_properties_file, unescape_variable
-from millstream.broker.config.tiering_settings import STORE_PREFIX
 from millstream.broker.config.zookeeper import ZOOKEEPER_CONNECT, warn_of_missing_brokers
 
 _PREFIX = "KAFKA_"
@@ -26,9 +31,6 @@ _BITNAMI_PREFIX = "KAFKA_CFG_"
 # A variable at least this similar to a setting's name is a typing error and refused. Others are ignored:
 # KAFKA_HEAP_OPTS, or the variables that Kubernetes creates for a service named kafka.
 _TYPO_SIMILARITY = 0.85
-
-# Prefixes of keys that are meant for other programs. Their variables are ignored, even if they resemble a setting.
-_OF_OTHERS = ("confluent.", "schema.registry.url")
 
 _LISTENER_KEYS = ("listeners", "advertised.listeners")
 
@@ -72,6 +74,8 @@ class GivenSettings:
 
     def to_config(self, port: int | None = None) -> BrokerConfig:
         """Validate the settings. `port` and the errors are those of `load_config`."""
+        if unknown := unknown_settings(self.values):
+            raise joined([_with_source(error, self.sources) for error in unknown])
         values = dict(self.values)
         if port is not None:
             listeners = values.get("listeners") or BROKER_DEFINITIONS["listeners"].default or ""
@@ -161,7 +165,7 @@ def variables_by_key(environ: Mapping[str, str]) -> tuple[dict[str, str], list[s
         key = key_of_variable(variable)
         if key in _LISTENER_KEYS and not environ[variable].strip():
             continue
-        if _is_setting(key):
+        if is_setting(key):
             variables[key] = variable
         elif intended := _intended_key(variable):
             raise ConfigError(_describe_typo(variable, intended), key=key)
@@ -182,14 +186,10 @@ def without_harmless_typos(environ: Mapping[str, str], warnings: list[str]) -> d
     return remaining
 
 
-def _is_setting(key: str) -> bool:
-    return key in BROKER_DEFINITIONS or is_kafka_only(key) or key.startswith((LISTENER_PREFIX, STORE_PREFIX))
-
-
 def _intended_key(variable: str) -> str | None:
     """The setting whose name the variable misspells, if any."""
     key = key_of_variable(variable)
-    if not variable.startswith(_PREFIX) or _is_setting(key) or key.startswith(_OF_OTHERS):
+    if not variable.startswith(_PREFIX) or is_setting(key) or key.startswith(OF_OTHERS):
         return None
     return nearest_name(key, _all_names(), min_similarity=_TYPO_SIMILARITY)
 

@@ -200,3 +200,29 @@ def test_port_replaces_that_of_the_only_listener() -> None:
     assert str(secured.listeners[0]) == "SASL_SSL://[::1]:9093"
     with pytest.raises(ConfigError, match="several listeners"):
         load_config(settings=["listeners=PLAINTEXT://:9092,CONTROLLER://:9093"], port=9094)
+
+
+def test_settings_of_confluent_platform_are_ignored_with_one_warning(tmp_path: Path) -> None:
+    file = tmp_path / "server.properties"
+    file.write_text("confluent.license.topic.replication.factor=1\nconfluent.balancer.enable=true\nnum.partitions=2\n")
+
+    config = load_config(config_file=str(file))
+
+    assert config.num_partitions == 2
+    assert [each for each in config.warnings if "confluent" in each] == [
+        "these settings are for Confluent Platform, and are ignored: confluent.license.topic.replication.factor, "
+        "confluent.balancer.enable"
+    ]
+
+
+def test_error_names_all_unknown_settings_with_their_sources(tmp_path: Path) -> None:
+    file = tmp_path / "server.properties"
+    file.write_text("num.partition=8\nconfluent.balancer.enable=true\n")
+
+    with pytest.raises(ConfigError) as refused:
+        load_config(config_file=str(file), settings=["qqqqqqqq=1"])
+
+    assert str(refused.value).splitlines() == [
+        f"the configuration file {file}: num.partition is not a broker setting; did you mean num.partitions?",
+        "qqqqqqqq is not a broker setting",
+    ]
