@@ -118,12 +118,13 @@ def _tls_settings(settings: Mapping[str, str]) -> SecuritySettings:
 
 
 def _login_with_token(settings: dict[str, str]) -> Callable[[str], ClientExchange]:
-    from millstream.broker.security.oauth_client import URL, OAuthClient, TokenSource
+    from millstream.broker.security.oauth_client import URL, OAuthClient, TokenSource, login_options
 
     module = _login_module(settings)
     if URL not in settings:
         raise ConfigError(f"{OAUTHBEARER} needs {URL}", key=URL)
-    return partial(OAuthClient, TokenSource(settings[URL], {} if module is None else module.options))
+    options = login_options(settings, {} if module is None else module.options)
+    return partial(OAuthClient, TokenSource(settings[URL], options))
 
 
 def portable_settings(path: str) -> dict[str, str]:

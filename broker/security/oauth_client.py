@@ -3,25 +3,40 @@
 | setting | |
 |---|---|
 | `sasl.oauthbearer.token.endpoint.url` | an https address, or `file:///…` with a token that another program renews |
-| `sasl.jaas.config` | `clientId`, `clientSecret`, `scope`, `ssl.*` for the provider, `extension_NAME` for the broker |
+| `sasl.oauthbearer.client.credentials.client.id`, `.client.secret`, `sasl.oauthbearer.scope` | sent to the provider |
+| `sasl.oauthbearer.header.urlencode` | whether the id and the secret are percent-encoded first |
+| `sasl.jaas.config` | `ssl.*` for the provider, `extension_NAME` for the broker, and the options of OLDER_OPTIONS |
+
+Not implemented: signed assertions in place of a secret, and custom classes that retrieve tokens.
 """
 
 from __future__ import annotations
 
 import json
+import logging
 import re
 import threading
 import time
 from base64 import b64encode
 from collections.abc import Callable, Mapping
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import quote_plus, urlencode, urlsplit
 
 from millstream.broker.blocking_http import FAILURES
 from millstream.broker.config import ConfigError
 from millstream.broker.security.identity_provider import advice_for, provider_client, retried
 from millstream.broker.security.login import LoginFailed
 
+logger = logging.getLogger(__name__)
+
 URL = "sasl.oauthbearer.token.endpoint.url"
+CLIENT_ID = "sasl.oauthbearer.client.credentials.client.id"
+CLIENT_SECRET = "sasl.oauthbearer.client.credentials.client.secret"
+SCOPE = "sasl.oauthbearer.scope"
+# The JAAS options that these settings replace since KIP-1139. As in Kafka, the setting wins.
+OLDER_OPTIONS = {CLIENT_ID: "clientId", CLIENT_SECRET: "clientSecret", SCOPE: "scope"}
+_URLENCODE = "sasl.oauthbearer.header.urlencode"
+_RETRIEVER = "sasl.oauthbearer.jwt.retriever.class"
+_KNOWN_RETRIEVERS = ("", "DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever")
 # The size limit for the answer with a token. Tokens have a few kilobytes.
 ANSWER_BYTES_MAX = 64 * 1024
 # A token is renewed after this fraction of its lifetime.
@@ -32,16 +47,30 @@ _TOKEN = re.compile(r"[A-Za-z0-9\-_.~+/=]+")
 _EXTENSION = "extension_"
 
 
+def login_options(settings: Mapping[str, str], jaas_options: Mapping[str, str]) -> dict[str, str]:
+    """The options of the JAAS string, with the client's settings that replace or change them."""
+    options = {**jaas_options, **{name: settings[key] for key, name in OLDER_OPTIONS.items() if settings.get(key)}}
+    if settings.get(_URLENCODE, "").lower() == "true":
+        options |= {name: quote_plus(options[name]) for name in ("clientId", "clientSecret") if name in options}
+    ignored = [key for key in settings if key.startswith("sasl.oauthbearer.assertion.")]
+    if settings.get(_RETRIEVER, "").rpartition(".")[2] not in _KNOWN_RETRIEVERS:
+        ignored.append(_RETRIEVER)
+    if ignored:
+        logger.warning("ignored, because only a client secret or a token file is supported: %s", ", ".join(ignored))
+    return options
+
+
 class TokenSource:
     """Returns a valid token. Several threads may log in at the same time."""
 
     def __init__(self, url: str, options: Mapping[str, str], clock_s: Callable[[], float] = time.monotonic) -> None:
-        """Check the settings of the source. `options` are those of the JAAS string. Raises ConfigError."""
+        """Check the settings of the source. `options` are those of `login_options`. Raises ConfigError."""
         scheme = urlsplit(url).scheme
         if scheme not in ("https", "http", "file"):
             raise ConfigError(f"{URL} must begin with https:// or file://", key=URL)
         if scheme != "file" and not ("clientId" in options and "clientSecret" in options):
-            raise ConfigError("set clientId and clientSecret in sasl.jaas.config", key="sasl.jaas.config")
+            sentence = f"set {CLIENT_ID} and {CLIENT_SECRET}, or clientId and clientSecret in sasl.jaas.config"
+            raise ConfigError(sentence, key="sasl.jaas.config")
         self.extensions = {
             name.removeprefix(_EXTENSION): value for name, value in options.items() if name.startswith(_EXTENSION)
         }

@@ -15,6 +15,7 @@ import pytest
 from support.processes.secure_broker import ALICE, SecureBroker
 from support.tokens import signed_token
 
+from millstream.broker.security.oauth_client import CLIENT_ID, CLIENT_SECRET, SCOPE, login_options
 from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
@@ -55,12 +56,12 @@ def provider(broker: SecureBroker) -> Iterator[str]:
     server.server_close()
 
 
-def list_topics(broker: SecureBroker, directory: Path, url: str, options: str = "") -> int:
+def list_topics(broker: SecureBroker, directory: Path, url: str, options: str = "", settings: str = "") -> int:
     config = directory / "client.properties"
     config.write_text(
         f"security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.jaas.config={MODULE} required {options};\n"
         f"sasl.oauthbearer.token.endpoint.url={url}\n"
-        f"ssl.truststore.location={broker.authority}\nssl.truststore.type=PEM\n"
+        f"ssl.truststore.location={broker.authority}\nssl.truststore.type=PEM\n{settings}"
     )
     return run(["topics", "list", "-b", broker.addresses["SASL_SSL"], "--command-config", str(config)])
 
@@ -73,6 +74,27 @@ def test_token_comes_from_an_identity_provider(
     capfd.readouterr()
     assert list_topics(broker, tmp_path, provider, login.format("wrong")) == 1
     assert "there is no token from 127.0.0.1: Unauthorized" in capfd.readouterr().err
+
+
+@pytest.mark.parametrize("options", ["", 'clientId="old" clientSecret="old" scope="old"'], ids=["alone", "both"])
+def test_settings_of_kafka_4_replace_the_options_of_the_login_module(broker, provider, tmp_path, options):
+    settings = f"{CLIENT_ID}=mirror\n{CLIENT_SECRET}=secret\n{SCOPE}=kafka\n"
+
+    assert list_topics(broker, tmp_path, provider, options, settings) == 0
+
+
+def test_secret_is_percent_encoded_only_if_the_setting_asks_for_it():
+    settings = {CLIENT_SECRET: "a:b c"}
+
+    assert login_options(settings, {}) == {"clientSecret": "a:b c"}
+    assert login_options({**settings, "sasl.oauthbearer.header.urlencode": "true"}, {}) == {"clientSecret": "a%3Ab+c"}
+
+
+def test_settings_for_assertions_get_a_warning(caplog):
+    login_options({"sasl.oauthbearer.assertion.private.key.passphrase": "hidden"}, {})
+
+    assert "sasl.oauthbearer.assertion.private.key.passphrase" in caplog.text
+    assert "hidden" not in caplog.text
 
 
 def test_token_comes_from_a_file(
