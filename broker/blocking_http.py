@@ -105,6 +105,16 @@ class Response:
         return content
 
 
+def system_tls() -> ssl.SSLContext:
+    """A context for HTTPS that trusts the certificate authorities of the system. Blocks while it loads them."""
+    context = ssl.create_default_context()
+    # Python sets this flag from 3.13 on. It refuses authorities that Java, curl and our listeners accept, such as one
+    # from a plain `openssl req`.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context.set_alpn_protocols(["http/1.1"])
+    return context
+
+
 def reason_of(error: BaseException) -> str:
     """A few words for the user about one of FAILURES, such as "Connection refused"."""
     cause = error.reason if isinstance(error, URLError) else error
@@ -168,7 +178,7 @@ class _Connector(urllib.request.AbstractHTTPHandler):
         return self._open(_Connection, request)
 
     def https_open(self, request: urllib.request.Request) -> HTTPResponse:
-        return self._open(_TlsConnection, request, context=self._client.tls)
+        return self._open(_TlsConnection, request, context=self._client.tls or system_tls())
 
     def _open(self, connection: Any, request: urllib.request.Request, **options: Any) -> HTTPResponse:
         return self.do_open(connection, request, connected_timeout_s=self._client.timeout_s, **options)

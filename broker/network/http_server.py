@@ -84,7 +84,8 @@ class HttpServer:
                 while await self._serve_next(connection, writer):
                     pass
                 self._waiting[writer] = None
-                await connection.close()
+                with suppress(OSError):  # also ENOTCONN, if the client has left before its request was refused
+                    await connection.close()
         except asyncio.CancelledError:
             # The node stops during the response. Python 3.11 would log a cancelled task as an error.
             pass

@@ -7,9 +7,14 @@ import socket
 import ssl
 import subprocess
 import sys
+from datetime import UTC, datetime, timedelta
 
 import pytest
 import trustme
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from support.network.canned_http import answer, serving
 
 from millstream.broker.blocking_http import FAILURES, REDIRECTS_MAX, HttpClient, ResponseTooLarge, reason_of
@@ -107,6 +112,27 @@ def test_certificate_of_the_server_is_checked():
         with pytest.raises(ClientError, match=r"does not answer: \[SSL: CERTIFICATE_VERIFY_FAILED"):
             RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=None).get("/subjects")
         assert RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=trusting).get("/subjects") == [1]
+
+
+def test_authority_of_the_system_needs_no_key_usage(tmp_path, monkeypatch):
+    """From Python 3.13 on, the default context refuses such an authority, which `openssl req` creates."""
+    key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name.from_rfc4514_string("CN=company")
+    now, day = datetime.now(UTC), timedelta(days=1)
+    certificate = (
+        x509.CertificateBuilder(name, name, key.public_key(), 1, now - day, now + day)
+        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .sign(key, SHA256())
+        .public_bytes(Encoding.PEM)
+    )
+    authority = trustme.CA.from_pem(certificate, key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
+    own = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("127.0.0.1").configure_cert(own)
+    (tmp_path / "ca.pem").write_bytes(certificate)
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
+
+    with serving(answer(b"hello"), tls=own) as server:
+        assert get(server.url) == (200, b"hello")
 
 
 @pytest.mark.parametrize("status", [301, 302, 303])

@@ -319,3 +319,17 @@ def test_client_that_has_disconnected_causes_no_error(caplog: pytest.LogCaptureF
     uvloop.run(run())
 
     assert not caplog.records
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
+def test_client_that_leaves_before_its_refusal_is_not_logged(run, caplog):
+    async def leave():
+        async with serving() as port:
+            with socket.create_connection(("127.0.0.1", port)) as client:
+                client.sendall(b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n" % (BODY_BYTES_MAX + 1))
+            for _ in range(2):
+                assert (await get(port, "/"))[0] == 200
+
+    run(leave())
+
+    assert not caplog.records

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-import ssl
 from base64 import b64encode
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from typing import Any, TypeVar
 from urllib.parse import unquote, urlsplit
 
+from millstream.broker.blocking_http import system_tls
 from millstream.broker.network.http_client import exchange
 
 RESPONSE_BYTES_MAX = 16 * 1024 * 1024
@@ -126,7 +126,7 @@ class Worker:
 
     async def _exchange(self, method: str, path: str, body: bytes) -> tuple[int, bytes]:
         # On a thread, because loading the system's CA certificates would block the event loop.
-        tls = await asyncio.to_thread(ssl.create_default_context) if self._is_encrypted else None
+        tls = await asyncio.to_thread(system_tls) if self._is_encrypted else None
         return await exchange(
             (self._host, self._port),
             method,
