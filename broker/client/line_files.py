@@ -158,7 +158,8 @@ def read_numbered_lines(file: str, checks: LineChecks | None, bytes_max: int) ->
 
 def numbered_lines_of(content: bytes, file: str, checks: LineChecks | None) -> Iterator[tuple[int, bytes]]:
     """`read_numbered_lines` for a file whose content is in memory."""
-    return _numbered(_lines_of(iter([content]), file, checks, LineLimit))
+    blocks = (content[start : start + CHUNK_BYTES] for start in range(0, len(content), CHUNK_BYTES))
+    return _numbered(_lines_of(blocks, file, checks, LineLimit))
 
 
 def _numbered(chunks: Iterator[Chunk]) -> Iterator[tuple[int, bytes]]:

@@ -38,6 +38,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import json
+import re
 from collections.abc import AsyncIterator, Mapping, Sequence
 from http import HTTPStatus
 from importlib.resources import files
@@ -84,6 +85,9 @@ HEADERS = {
     "Vary": "Accept",
     "X-Content-Type-Options": "nosniff",
 }
+_FIELD = re.compile(rb"(?=[^&])([^&=]*)=?([^&]*)")
+# `unquote_to_bytes` needs about 200 bytes of memory for each %XX, so it gets a field in parts. None ends within a %XX.
+_PART = re.compile(rb"(?s).{1,8192}[^%]{0,2}")
 
 
 class Console:
@@ -98,7 +102,7 @@ class Console:
     async def answer(self, request: HttpRequest) -> HttpResponse:
         accepted = request.headers.get("accept", "")
         wants_json = "application/json" in accepted and "text/html" not in accepted
-        path = [_decoded(part) for part in request.path.strip("/").split("/")]
+        path = [_decoded(part.replace("+", "%2B").encode("latin-1")) for part in request.path.strip("/").split("/")]
         try:
             # Assets need no login, because the error page that asks for a login uses them, too.
             if path[0] == "assets" and request.method != "POST":
@@ -205,19 +209,21 @@ class Console:
 
 
 def _form(body: bytes, errors: str) -> dict[str, str]:
-    fields = (pair.partition("=") for pair in body.decode("latin-1").replace("+", " ").split("&"))
-    return {_decoded(name): _decoded(value, errors) for name, _, value in fields}
+    view = memoryview(body)  # a field can be a whole file, so it is not copied
+    fields = ((view[slice(*each.span(1))], view[slice(*each.span(2))]) for each in _FIELD.finditer(body))
+    return {_decoded(name): _decoded(value, errors) for name, value in fields}
 
 
 def _parameters(request: HttpRequest) -> dict[str, str]:
-    return {name: _decoded(value.replace("+", " ")) for name, value in request.query.items()}
+    return {name: _decoded(value.encode("latin-1")) for name, value in request.query.items()}
 
 
-def _decoded(text: str, errors: str = "replace") -> str:
-    """Decode percent-encoded UTF-8.
-
-    Tools such as curl also send UTF-8 without percent-encoding. `text` then has one Latin-1 character for each byte."""
-    return unquote_to_bytes(text.encode("latin-1")).decode("utf-8", errors)
+def _decoded(data: bytes | memoryview, errors: str = "replace") -> str:
+    """Decode a field in percent-encoded UTF-8. Tools such as curl also send UTF-8 without percent-encoding."""
+    decoded = bytearray()
+    for part in _PART.finditer(data):
+        decoded += unquote_to_bytes(part[0].replace(b"+", b" "))
+    return decoded.decode("utf-8", errors)
 
 
 def _asset(name: str) -> HttpResponse:

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
+import marshal
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+import zlib
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing, nullcontext, suppress
 from functools import partial
 from http import HTTPStatus
+from itertools import islice
+from typing import Any
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
@@ -42,6 +46,7 @@ SENDERS_MAX = 2
 # admin port's limit for a request body (`MESSAGE_BYTES_MAX`).
 FILE_BYTES_MAX = 1_000_000
 PARTITIONS_MAX = 2**31
+ITEMS_PER_PART = 1000
 FORMATS = {
     "": "A value, or a downloaded message",
     InputFormat.VALUE: "A value",
@@ -50,8 +55,29 @@ FORMATS = {
 _SCHEMA_ADVICE = {side: f'choose a schema in "{side.capitalize()} written as" ({side}_format)' for side in SIDES}
 
 Warn = Callable[[str], None]
-Lines = list[tuple[int, bytes]]
-Records = list[tuple[int, InputRecord]]
+
+
+class _Packed:
+    """A compressed list of tuples. As objects, short lines would need a hundred times the size of their file."""
+
+    def __init__(self, items: Iterable[tuple[Any, ...]] = ()) -> None:
+        self._parts: list[bytes] = []
+        self._count = 0
+        rest = iter(items)
+        while part := list(islice(rest, ITEMS_PER_PART)):
+            self._parts.append(zlib.compress(marshal.dumps(part), 1))
+            self._count += len(part)
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[Any]:
+        return (each for part in self._parts for each in marshal.loads(zlib.decompress(part)))
+
+
+# Each item has the number of a line, and then its bytes or the fields of its InputRecord.
+Lines = _Packed
+Records = _Packed
 
 
 class LineSender:
@@ -112,11 +138,11 @@ def _records(
     """The messages. If they are imported as a download, also the name of the topic that they come from."""
     is_as_written, separator = is_true(form, "as_written"), form.get("key_separator") or None
     if text.isspace():
-        lines = []
+        lines = Lines()
     elif is_as_written:
-        lines = list(numbered_lines_of(text, "", None))
+        lines = Lines(numbered_lines_of(text, "", None))
     else:
-        lines = [each for each in _checked_lines(text, form, encoders, warn) if each[1]]
+        lines = _checked_lines(text, form, encoders, warn)
     parser = partial(
         line_parser, key_separator=separator, tombstones=False, encoders=encoders, schema_advice=_SCHEMA_ADVICE
     )
@@ -136,7 +162,7 @@ def _records(
 
 def _source_of(lines: Lines) -> str | None:
     if lines and all(is_exported(line) for _, line in lines):
-        return str(json.loads(lines[0][1].decode(errors="replace"))["topic"])
+        return str(json.loads(next(iter(lines))[1].decode(errors="replace"))["topic"])
     return None
 
 
@@ -147,8 +173,8 @@ def _has_same_partitions(visitor: Visitor, name: str, target: TopicImage) -> boo
 
 
 def _placed(records: Records, topic: TopicImage, warn: Warn, *, may_move: bool) -> Records:
-    found = placed([record for _, record in records], len(topic.partitions), warn, may_move=may_move)
-    return list(zip([number for number, _ in records], found, strict=True))
+    found = placed([InputRecord(*fields) for _, *fields in records], len(topic.partitions), warn, may_move=may_move)
+    return Records((number, *record) for (number, *_), record in zip(records, found, strict=True))
 
 
 def _checked_lines(text: bytes, form: Mapping[str, str], encoders: Encoders, warn: Warn) -> Lines:
@@ -162,15 +188,21 @@ def _checked_lines(text: bytes, form: Mapping[str, str], encoders: Encoders, war
         needs_objects=form.get("format") == InputFormat.JSON,
     )
     try:
-        return list(numbered_lines_of(text, file, checks))
+        return Lines(each for each in numbered_lines_of(text, file, checks) if each[1])
     except InvalidLine as error:
         warn(f"each line became a message, but check line {error.number}: {error}")
-        return list(numbered_lines_of(text, file, None))
+        return Lines(each for each in numbered_lines_of(text, file, None) if each[1])
 
 
 def _read(lines: Lines, parse: LineParser, partitions: int) -> Records:
     """The messages with the numbers of their lines. Raises HttpError if one is wrong."""
-    records = []
+    records = Records(_parsed(lines, parse, partitions))
+    if not records:
+        raise HttpError(HTTPStatus.BAD_REQUEST, "type a message in each line")
+    return records
+
+
+def _parsed(lines: Lines, parse: LineParser, partitions: int) -> Iterator[tuple[Any, ...]]:
     for number, line in lines:
         try:
             record = parse(line)
@@ -180,25 +212,14 @@ def _read(lines: Lines, parse: LineParser, partitions: int) -> Records:
                 raise InvalidRecord(f"the topic has no partition {record.partition}")
         except InvalidRecord as error:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {number}: {error}") from None
-        records.append((number, record))
-    if not records:
-        raise HttpError(HTTPStatus.BAD_REQUEST, "type a message in each line")
-    return records
+        yield number, *record
 
 
-def _write(producer: Producer, records: Sequence[tuple[int, InputRecord]]) -> dict[int, str]:
+def _write(producer: Producer, records: Records) -> dict[int, str]:
     """Produce the records. Returns the reason for each refused record, by its line number."""
     return producer.write_all(
-        partial(
-            producer.add,
-            record.key,
-            record.value,
-            record.headers,
-            partition=record.partition,
-            timestamp=record.timestamp,
-            number=number,
-        )
-        for number, record in records
+        partial(producer.add, key, value, headers, partition=partition, timestamp=timestamp, number=number)
+        for number, key, value, headers, partition, timestamp in records
     )
 
 

@@ -1,0 +1,40 @@
+"""A form with a whole file needs memory in proportion to the file, whatever its letters and lines are."""
+
+import tracemalloc
+from urllib.parse import urlencode
+
+import pytest
+
+from millstream.broker.extensions.console.console import _form
+from millstream.broker.extensions.console.messages.line_sending import _records
+from millstream.broker.extensions.schemas.values.record_lines import NO_SCHEMAS
+
+
+def with_peak_bytes(work):
+    tracemalloc.start()
+    try:
+        return work(), tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.mark.parametrize("first", ["", "a", "a+"])
+def test_form_is_decoded_in_parts(first):
+    fields = {"lines": first + "Заказ" * 3000, "empty": "", "a&b": "c=d e"}
+    body = urlencode(fields).encode()
+
+    form, peak_bytes = with_peak_bytes(lambda: _form(body, "strict"))
+
+    assert form == fields
+    assert peak_bytes < 15 * len(body)
+
+
+@pytest.mark.exhaustive
+def test_short_lines_are_not_kept_as_objects():
+    text = b"7\n" * 30_000
+    form = {"as_written": "true"}
+
+    (records, _), peak_bytes = with_peak_bytes(lambda: _records(text, form, NO_SCHEMAS, 1, print))
+
+    assert [(number, value) for number, _, value, *_ in records] == [(each + 1, b"7") for each in range(30_000)]
+    assert peak_bytes < 30 * len(text)
