@@ -13,8 +13,10 @@ import re
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from millstream.broker.limited_patterns import USUAL_S, WORKER_S_MAX
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
@@ -54,17 +56,25 @@ def name_matcher(pattern: str) -> Callable[[str], bool]:
     """Returns a function that tells whether a whole name matches.
 
     Raises KafkaError INVALID_REGULAR_EXPRESSION if the pattern is refused. The returned function raises the same error
-    if a match takes too long."""
+    if one match takes too long, or a series of them. Pauses between the calls earn time back, because mirrors keep the
+    function for all their requests."""
     expression = compile_pattern(pattern)
+    left_s, ended_s = WORKER_S_MAX, time.monotonic()
 
     def matches(name: str) -> bool:
+        nonlocal left_s, ended_s
+        left_s = min(left_s + USUAL_S + time.monotonic() - ended_s, WORKER_S_MAX)
+        began_s = time.thread_time()
         try:
-            try:
-                return expression.fullmatch(name, timeout=MATCHING_TIMEOUT_S) is not None
-            except TimeoutError:
-                return _matches_in_own_time(expression, name)
-        except TimeoutError:
-            raise _refusal(f"the regular expression {pattern!r} takes too long to match") from None
+            if left_s > 0:
+                with suppress(TimeoutError):
+                    return expression.fullmatch(name, timeout=MATCHING_TIMEOUT_S) is not None
+                with suppress(TimeoutError):
+                    return _matches_in_own_time(expression, name)
+            raise _refusal(f"the regular expression {pattern!r} takes too long to match")
+        finally:
+            left_s -= time.thread_time() - began_s
+            ended_s = time.monotonic()
 
     return matches
 

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from millstream.broker.config.alterations import Changes
 from millstream.broker.config.definition import ConfigError, Definition, definitions_of, integer, listing, unknown_name
 from millstream.broker.config.describe import DescribedConfig, Synonym
+from millstream.broker.limited_patterns import PatternSet
 from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.errors import ErrorCode, KafkaError
+
+if TYPE_CHECKING:
+    from regex import Pattern
 
 # Properties of a client that `match` can name.
 CLIENT_PROPERTIES = (
@@ -67,16 +71,16 @@ def _refused_as(code: ErrorCode) -> Iterator[None]:
         raise KafkaError(code, str(error)) from None
 
 
-def match_patterns(match: str) -> Mapping[str, re.Pattern[str]]:
+def match_patterns(match: str) -> Mapping[str, Pattern[str]]:
     """Parse the setting `match` into one regular expression per client property. Raises KafkaError(INVALID_CONFIG)."""
-    patterns = {}
+    patterns, compiler = {}, PatternSet()
     for item in match.split(",") if match.strip() else ():
         name, _, pattern = (part.strip() for part in item.partition("="))
         try:
             if name not in CLIENT_PROPERTIES or not pattern or "=" in pattern:
                 raise ValueError(f"it must be PROPERTY=REGULAR_EXPRESSION with one of {', '.join(CLIENT_PROPERTIES)}")
-            patterns[name] = re.compile(pattern)
-        except (re.error, ValueError) as error:
+            patterns[name] = compiler.compiled(pattern)
+        except ValueError as error:
             raise KafkaError(ErrorCode.INVALID_CONFIG, f"match={item} is not valid: {error}") from None
     return patterns
 

@@ -2,31 +2,41 @@
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
+from typing import TYPE_CHECKING
 
 from millstream.broker.config.definition import ConfigError
+from millstream.broker.limited_patterns import EVENT_LOOP_S_MAX, MatchingTime, PatternSet
+
+if TYPE_CHECKING:
+    from regex import Match, Pattern
+
+logger = logging.getLogger(__name__)
 
 _PART = r"((?:\\.|[^\\/])*)"
 # Patterns contain commas, so the rules cannot be split at them.
 _RULE = re.compile(rf"\s*(?:(DEFAULT)|RULE:{_PART}/{_PART}/([LU]?))\s*(?:,|$)", re.DOTALL)
 _REFERENCE = re.compile(r"\\(.)|\$(\d)(\d*)", re.DOTALL)
+# The later rules are not tried, because they could give the name of another user.
+_TOO_SLOW = "%s takes too long for the name %r, so the login is refused"
 
 
 @dataclass(frozen=True, slots=True)
 class _Rule:
     """One rule of ssl.principal.mapping.rules. `pattern` is None for DEFAULT."""
 
-    pattern: re.Pattern[str] | None
+    pattern: Pattern[str] | None
     replacement: str = ""
     case: str = ""
 
-    def apply(self, name: str) -> str | None:
+    def apply(self, name: str, matching: MatchingTime) -> str | None:
         if self.pattern is None:
             return name
-        match = self.pattern.fullmatch(name)
+        match = matching.run(self.pattern.fullmatch, name)
         if match is None:
             return None
         result = expand(self.replacement, match)
@@ -44,7 +54,9 @@ class PrincipalRules:
 
     def __init__(self, key: str, text: str) -> None:
         """Parse the value of the setting `key`. Raises ConfigError."""
+        self._key = key
         self._rules: list[_Rule] = []
+        compiled = PatternSet().compiled
         position, text = 0, text.strip() or "DEFAULT"
         while position < len(text):
             match = _RULE.match(text, position)
@@ -54,22 +66,27 @@ class PrincipalRules:
                 )
             default, pattern, replacement, case = match.groups()
             try:
-                self._rules.append(_Rule(None if default else re.compile(pattern), replacement or "", case or ""))
-            except re.error as error:
-                raise ConfigError(f"{key}: the pattern {pattern} is not valid: {error}", key=key) from None
+                self._rules.append(_Rule(None if default else compiled(pattern), replacement or "", case or ""))
+            except ValueError as error:
+                raise ConfigError(f"{key}: {error}", key=key) from None
             position = match.end()
 
     def user_of(self, name: str) -> str | None:
-        """The user with this name in the certificate. None if no rule matches."""
-        return next((user for rule in self._rules if (user := rule.apply(name)) is not None), None)
+        """The user with this name in the certificate. None if no rule matches, or if the rules take too long."""
+        matching = MatchingTime(EVENT_LOOP_S_MAX)
+        try:
+            return next((user for rule in self._rules if (user := rule.apply(name, matching)) is not None), None)
+        except TimeoutError:
+            logger.warning(_TOO_SLOW, self._key, name)
+            return None
 
 
-def expand(replacement: str, match: re.Match[str]) -> str:
+def expand(replacement: str, match: Match[str]) -> str:
     """Insert the groups of `match` where `replacement` has Java's `$1`."""
     return _REFERENCE.sub(lambda reference: _expand(reference, match), replacement)
 
 
-def _expand(reference: re.Match[str], match: re.Match[str]) -> str:
+def _expand(reference: re.Match[str], match: Match[str]) -> str:
     """The text for one reference such as `$1`, or for one escaped character.
 
     Further digits belong to the number while there is such a group, otherwise they are text."""
@@ -97,13 +114,13 @@ class _KerberosRule:
 
     components: int = 0
     format: str = ""
-    match: re.Pattern[str] | None = None
-    pattern: re.Pattern[str] | None = None
+    match: Pattern[str] | None = None
+    pattern: Pattern[str] | None = None
     replacement: str = ""
     replaces_all: bool = False
     case: str = ""
 
-    def apply(self, parts: Sequence[str], default_realm: str) -> str | None:
+    def apply(self, parts: Sequence[str], default_realm: str, matching: MatchingTime) -> str | None:
         """The user name, or None if the rule does not apply.
 
         `parts`: the realm, and then the components of the name."""
@@ -112,10 +129,11 @@ class _KerberosRule:
         if self.components != len(parts) - 1:
             return None
         user = _PARAMETER.sub(lambda parameter: parts[int(parameter[1])], self.format)
-        if self.match is not None and self.match.fullmatch(user) is None:
+        if self.match is not None and matching.run(self.match.fullmatch, user) is None:
             return None
         if self.pattern is not None:
-            user = self.pattern.sub(partial(expand, self.replacement), user, count=0 if self.replaces_all else 1)
+            count = 0 if self.replaces_all else 1
+            user = matching.run(self.pattern.sub, partial(expand, self.replacement), user, count)
         return {"L": user.lower(), "U": user.upper()}.get(self.case, user)
 
 
@@ -137,6 +155,7 @@ class KerberosRules:
 
     def __init__(self, key: str, rules: Sequence[str]) -> None:
         """Parse the value of the setting `key`. Raises ConfigError."""
+        self._key = key
         self._rules = [_parse_kerberos_rule(key, rule) for rule in rules or ("DEFAULT",)]
 
     def user_of(self, principal: str, default_realm: str) -> str | None:
@@ -145,8 +164,13 @@ class KerberosRules:
         if name is None:
             return None
         parts = [name[3], name[1]] if name[2] is None else [name[3], name[1], name[2]]
+        matching = MatchingTime(EVENT_LOOP_S_MAX)
         for rule in self._rules:
-            user = rule.apply(parts, default_realm)
+            try:
+                user = rule.apply(parts, default_realm, matching)
+            except TimeoutError:
+                logger.warning(_TOO_SLOW, self._key, principal)
+                return None
             if user is not None:
                 # As in Kafka, a user name with / or @ is refused, so that principals of two realms are not confused.
                 return None if not user or "/" in user or "@" in user else user
@@ -165,15 +189,16 @@ def _parse_kerberos_rule(key: str, rule: str) -> _KerberosRule:
             f"{key}: {rule} is not valid: a principal has one or two components, and $0 to $2 stand for its parts",
             key=key,
         )
+    compiled = PatternSet().compiled
     try:
         return _KerberosRule(
             int(components),
             text,
-            None if match is None else re.compile(match),
-            None if pattern is None else re.compile(pattern),
+            None if match is None else compiled(match),
+            None if pattern is None else compiled(pattern),
             replacement or "",
             repeated is not None,
             case or "",
         )
-    except re.error as error:
+    except ValueError as error:
         raise ConfigError(f"{key}: {rule} has an invalid pattern: {error}", key=key) from None

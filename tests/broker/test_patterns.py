@@ -102,3 +102,13 @@ def test_pattern_that_re2j_refuses_is_quoted_as_it_was_sent(pattern):
     with pytest.raises(KafkaError) as refused:
         name_matcher(pattern)
     assert repr(pattern) in refused.value.message
+
+
+@pytest.mark.exhaustive
+def test_series_of_slow_matches_is_refused() -> None:
+    matches = name_matcher("(a|aa)+|.*!")
+    assert matches("a" * 17 + "!")
+
+    with pytest.raises(KafkaError, match="takes too long"):
+        for _ in range(100_000):
+            matches("a" * 17 + "!")

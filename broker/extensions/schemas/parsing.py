@@ -31,6 +31,7 @@ from millstream.broker.extensions.schemas.records import AVRO, StoredSchema
 from millstream.broker.extensions.schemas.state import RegistryState
 from millstream.broker.extensions.schemas.subjects import qualified
 from millstream.broker.installation import how_to_install_extra
+from millstream.broker.limited_patterns import MatchingTime
 
 JSON, PROTOBUF = "JSON", "PROTOBUF"
 # The Python modules that must be installed for each schema type.
@@ -241,7 +242,9 @@ def likeness(state: RegistryState, one: ParsedSchema, stored: StoredSchema, *, n
         return ()  # the stored schema is not understood, so it cannot equal one that is
 
 
-def problems(reader: ParsedSchema, writer: ParsedSchema, names: Sequence[str], *, is_lenient: bool) -> list[str]:
+def problems(
+    reader: ParsedSchema, writer: ParsedSchema, names: Sequence[str], matching: MatchingTime, *, is_lenient: bool
+) -> list[str]:
     """Messages that say why `reader` cannot read all data of `writer`.
 
     `names` are the words for reader and writer in the messages, such as ("new", "old"). `is_lenient`: the setting
@@ -260,7 +263,7 @@ def problems(reader: ParsedSchema, writer: ParsedSchema, names: Sequence[str], *
 
             assert isinstance(reader.content, JsonSchema)
             assert isinstance(writer.content, JsonSchema)
-            found = json_problems(reader.content, writer.content, is_lenient=is_lenient)
+            found = json_problems(reader.content, writer.content, is_lenient=is_lenient, matching=matching)
         else:
             from millstream.broker.extensions.schemas.protobuf.compatibility import protobuf_problems
             from millstream.broker.extensions.schemas.protobuf.schema import ProtobufSchema

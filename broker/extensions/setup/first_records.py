@@ -25,7 +25,6 @@ from functools import partial
 from millstream.broker.client.client import Client
 from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.client.resumable_producer import counts_in_log, counts_of_leaders, write_once
-from millstream.broker.extensions.schemas.values.record_lines import Encoders
 from millstream.broker.extensions.setup.description import RecordsFile, Topic
 from millstream.broker.extensions.setup.plan import Change, Plan
 from millstream.broker.extensions.setup.record_files import (
@@ -84,7 +83,7 @@ class FirstRecords:
         subjects = (f"{topic}-key", f"{topic}-value")
         purpose = (state.partitions, *map(self._subjects.id_of, subjects))
         if into is not None or topic not in self._files or self._files[topic][0] != purpose:
-            encoders = Encoders(*map(self._subjects.encoder, subjects))
+            encoders = self._subjects.encoders(topic)
             self._files[topic] = (purpose, read_records(file, encoders, state.partitions, state.settings, into))
         return self._files[topic][1]
 

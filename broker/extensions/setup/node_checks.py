@@ -17,7 +17,6 @@ from millstream.broker.config import BrokerConfig, ConfigError, effective_topic_
 from millstream.broker.config.group_configs import check_group_changes, group_definition
 from millstream.broker.controller.client_quotas import check_quota, read_entity
 from millstream.broker.extensions.schemas.parsing import supported_types
-from millstream.broker.extensions.schemas.values.record_lines import Encoders
 from millstream.broker.extensions.setup import Setup, SetupError, read_setup, topics_from_variable
 from millstream.broker.extensions.setup.description import Group, Place, Quota, Setting, Subject, Topic
 from millstream.broker.extensions.setup.plan import Plan
@@ -150,7 +149,7 @@ def _check_records(topic: Topic, in_force: BrokerConfig | None, subjects: Subjec
     """Returns the warnings about the records. Those that depend on the topic's settings need `in_force`."""
     if topic.records is None or subjects is None:
         return ()
-    encoders = Encoders(subjects.encoder(f"{topic.name}-key"), subjects.encoder(f"{topic.name}-value"))
+    encoders = subjects.encoders(topic.name)
     settings = {name: setting.value for name, setting in topic.settings.items()}
     if in_force is None:
         return check_lines(topic.records, encoders, topic.partitions.number if topic.partitions else PARTITIONS_MAX)

@@ -13,10 +13,12 @@ from millstream.broker.extensions.schemas.errors import RegistryError
 from millstream.broker.extensions.schemas.parsing import check_text, supported_types
 from millstream.broker.extensions.schemas.subjects import context_of
 from millstream.broker.extensions.schemas.values.encoding import Encoder
+from millstream.broker.extensions.schemas.values.record_lines import Encoders
 from millstream.broker.extensions.schemas.values.registry_lookups import asking, result_of
 from millstream.broker.extensions.schemas.values.schemas import ValueSchema, find_references
 from millstream.broker.extensions.setup.description import SetupError, Subject, suggestion
 from millstream.broker.extensions.setup.plan import Change, Plan
+from millstream.broker.limited_patterns import WORKER_S_MAX, MatchingTime
 
 # The placeholder id with which records are encoded for checking while their schema is not registered yet.
 NO_ID = 0
@@ -73,14 +75,19 @@ class Subjects:
             return None
         return int(self._registered[name]["id"]) if name in self._registered else NO_ID
 
-    def encoder(self, name: str) -> Encoder | None:
-        """Writes values with the file's schema for a subject. None if the file has none."""
+    def encoders(self, topic: str) -> Encoders:
+        """Write the records of one file with the set-up's schemas for the subjects TOPIC-key and TOPIC-value."""
+        matching = MatchingTime(WORKER_S_MAX)
+        return Encoders(self._encoder(f"{topic}-key", matching), self._encoder(f"{topic}-value", matching))
+
+    def _encoder(self, name: str, matching: MatchingTime) -> Encoder | None:
         number = self.id_of(name)
         if number is None:
             return None
         subject = self._subjects[name]
         try:
-            return Encoder(ValueSchema(number, None, subject.type, subject.text, self._referred_texts(subject)))
+            schema = ValueSchema(number, None, subject.type, subject.text, self._referred_texts(subject))
+            return Encoder(schema, matching=matching)
         except ValueError as error:
             raise SetupError(subject.place, str(error)) from None
 

@@ -2,32 +2,51 @@
 
 from __future__ import annotations
 
-import re
+import logging
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from millstream.broker.config.client_metrics import SUBSCRIPTION_DEFINITIONS, match_patterns
+from millstream.broker.limited_patterns import EVENT_LOOP_S_MAX, MatchingTime
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log import uuid_text
 from millstream.broker.request import Session
 from millstream.checksum import crc32c
 from millstream.protocol.config_numbers import ResourceType
+from millstream.protocol.errors import KafkaError
+
+if TYPE_CHECKING:
+    from regex import Pattern
+
+logger = logging.getLogger(__name__)
 
 ALL_METRICS = "*"
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Subscription:
     """A subscription to the metrics of matching clients.
 
     `metrics` are prefixes of names. `interval_ms` is the time between two pushes."""
 
+    name: str
     metrics: tuple[str, ...]
     interval_ms: int
-    patterns: Mapping[str, re.Pattern[str]]
+    patterns: Mapping[str, Pattern[str]]
+    has_warned: bool = False
 
-    def matches(self, properties: Mapping[str, str]) -> bool:
-        return all(pattern.fullmatch(properties[name]) for name, pattern in self.patterns.items())
+    def matches(self, properties: Mapping[str, str], matching: MatchingTime) -> bool:
+        """False also if the time for this client is used up."""
+        try:
+            return all(matching.run(pattern.fullmatch, properties[name]) for name, pattern in self.patterns.items())
+        except TimeoutError:
+            if not self.has_warned:
+                logger.warning(
+                    "the client metrics subscription %s leaves out a client, because matching takes too long", self.name
+                )
+            self.has_warned = True
+            return False
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,22 +59,30 @@ class Wanted:
 
 
 def subscriptions_of(image: MetadataImage) -> list[Subscription]:
-    return [_subscription(values) for (kind, _), values in image.configs.items() if kind == ResourceType.CLIENT_METRICS]
+    subscriptions = []
+    for (kind, name), values in image.configs.items():
+        if kind == ResourceType.CLIENT_METRICS:
+            try:
+                subscriptions.append(_subscription(name, values))
+            except KafkaError as error:  # earlier releases stored patterns of any size
+                logger.warning("the client metrics subscription %s is ignored: %s", name, error.message)
+    return subscriptions
 
 
-def _subscription(values: Mapping[str, str]) -> Subscription:
+def _subscription(name: str, values: Mapping[str, str]) -> Subscription:
     metrics, interval_ms = (
-        SUBSCRIPTION_DEFINITIONS[name].read(values.get(name, SUBSCRIPTION_DEFINITIONS[name].default or ""))
-        for name in ("metrics", "interval.ms")
+        SUBSCRIPTION_DEFINITIONS[key].read(values.get(key, SUBSCRIPTION_DEFINITIONS[key].default or ""))
+        for key in ("metrics", "interval.ms")
     )
     assert isinstance(metrics, tuple)
     assert isinstance(interval_ms, int)
-    return Subscription(metrics, interval_ms, match_patterns(values.get("match", "")))
+    return Subscription(name, metrics, interval_ms, match_patterns(values.get("match", "")))
 
 
 def wanted_of(subscriptions: list[Subscription], instance_id: bytes, session: Session) -> Wanted:
     properties = dict(client_properties(instance_id, session))
-    matching = [each for each in subscriptions if each.matches(properties)]
+    time_left = MatchingTime(EVENT_LOOP_S_MAX)
+    matching = [each for each in subscriptions if each.matches(properties, time_left)]
     metrics = tuple(sorted({metric for each in matching for metric in each.metrics}))
     if ALL_METRICS in metrics:
         metrics = (ALL_METRICS,)

@@ -80,3 +80,11 @@ def test_rule_that_leaves_the_realm_in_the_name_refuses_the_principal() -> None:
 def test_invalid_rule_for_kerberos_is_refused(rule: str) -> None:
     with pytest.raises(ConfigError, match=KEY):
         KerberosRules(KEY, [rule])
+
+
+def test_login_is_refused_when_a_rule_takes_too_long(caplog: pytest.LogCaptureFixture) -> None:
+    name = "a" * 80 + "!"
+
+    assert PrincipalRules("key", "RULE:(a|aa)+/x/, DEFAULT").user_of(name) is None
+    assert KerberosRules("key", ["RULE:[1:$1]s/^(a|aa)+$/x/", "DEFAULT"]).user_of(f"{name}@A", "A") is None
+    assert caplog.text.count("key takes too long") == 2

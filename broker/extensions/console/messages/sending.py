@@ -49,6 +49,7 @@ from millstream.broker.extensions.schemas.values.framing import (
 )
 from millstream.broker.extensions.schemas.values.record_lines import Encoders
 from millstream.broker.extensions.schemas.values.schemas import AskRegistry, ValueSchema, find_schema, find_version
+from millstream.broker.limited_patterns import WORKER_S_MAX, MatchingTime
 from millstream.broker.metadata import SCHEMAS, TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
@@ -256,13 +257,14 @@ async def send_message(visitor: Visitor, topic: TopicImage, form: Form, warn: Wa
     headers: list[Header] = [(name, text.encode("utf-8", "surrogateescape")) for name, text in headers_of(form)]
     key: bytes | None
     value = None
-    key, key_header = await _content(visitor, form, "key", warn)
+    matching = MatchingTime(WORKER_S_MAX)
+    key, key_header = await _content(visitor, form, "key", warn, matching)
     if key_header is not None:
         headers = with_schema_header(headers, "key", key_header)
     elif not key and not is_checked(form, "keeps_empty_key"):
         key = None
     if not is_checked(form, "is_null"):
-        value, value_header = await _content(visitor, form, "value", warn)
+        value, value_header = await _content(visitor, form, "value", warn, matching)
         if value_header is not None:
             headers = with_schema_header(headers, "value", value_header)
     elif form.get("value"):
@@ -317,7 +319,9 @@ async def _produce(
     return partition, offset
 
 
-async def _content(visitor: Visitor, form: Form, name: Side, warn: Warn) -> tuple[bytes, bytes | None]:
+async def _content(
+    visitor: Visitor, form: Form, name: Side, warn: Warn, matching: MatchingTime
+) -> tuple[bytes, bytes | None]:
     """The bytes of the key or value in the form, and the value of the header that names its schema, or None."""
     # Browsers send line breaks as CR LF.
     text = form.get(name, "").replace("\r\n", "\n")
@@ -334,7 +338,7 @@ async def _content(visitor: Visitor, form: Form, name: Side, warn: Warn) -> tupl
     if name == "key" and not text:
         return b"", None
     try:
-        encoder = await _find_encoder(visitor, written_as)
+        encoder = await _find_encoder(visitor, written_as, matching)
         text.encode()  # raises a ValueError if the form had bytes that are not UTF-8
         encoded = await asyncio.to_thread(encoder.encode_text, text, DoubtReport(name, warn))
     except ValueError as error:
@@ -342,7 +346,7 @@ async def _content(visitor: Visitor, form: Form, name: Side, warn: Warn) -> tupl
     return (encoded.data, encoded.header()) if written_as.startswith(GUID) else (encoded.with_prefix(), None)
 
 
-async def _find_encoder(visitor: Visitor, written_as: str) -> Encoder:
+async def _find_encoder(visitor: Visitor, written_as: str, matching: MatchingTime) -> Encoder:
     """The encoder for the schema that `written_as` names. Raises ValueError if it cannot be used."""
     wanted, ask = _wanted_schema(written_as), visitor.registry_to_read()
     if ask is None:
@@ -363,7 +367,7 @@ async def _find_encoder(visitor: Visitor, written_as: str) -> Encoder:
             finding.cancel()
             raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "nothing was sent: the registry does not answer") from None
 
-    return await asyncio.to_thread(Encoder, schema, version if isinstance(wanted, str) else None)
+    return await asyncio.to_thread(Encoder, schema, version if isinstance(wanted, str) else None, matching)
 
 
 def _wanted_schema(written_as: str) -> str | SchemaName:
@@ -383,11 +387,12 @@ async def line_encoders(visitor: Visitor, form: Form) -> Encoders:
     """The encoders for sending many messages at once.
 
     The fields are `key_format` and `value_format`: text or a schema."""
+    matching = MatchingTime(WORKER_S_MAX)
 
     async def encoder(name: str) -> Encoder | None:
         written_as = form.get(name) or TEXT
         try:
-            return None if written_as == TEXT else await _find_encoder(visitor, written_as)
+            return None if written_as == TEXT else await _find_encoder(visitor, written_as, matching)
         except ValueError as error:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent: {error}") from None
 

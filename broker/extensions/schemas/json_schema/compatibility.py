@@ -11,12 +11,10 @@ from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import Any
 
-import regex
-
 from millstream.broker.extensions.schemas.expansion import Expansion
 from millstream.broker.extensions.schemas.json_schema.schema import JsonSchema, JsonType, model_of
 from millstream.broker.extensions.schemas.json_text import sorted_keys, write_json
-from millstream.broker.patterns import check_pattern_size
+from millstream.broker.limited_patterns import WORKER_S_MAX, InvalidPattern, MatchingTime, PatternSet
 
 # How many pairs of subschemas one check may compare. Nested allOf, anyOf and oneOf can need very many.
 COMPARISONS_MAX = 30_000
@@ -24,8 +22,6 @@ COMPARISONS_MAX = 30_000
 PROBLEMS_MAX = 100_000
 # A longer name is cut in a path, because each problem below it repeats it.
 PATH_STEP_CHARACTERS_MAX = 200
-# Time limit for matching one pattern with one name.
-MATCHING_TIMEOUT_S = 1.0
 # A problem: its name, and the path to it in the schema.
 JsonProblem = tuple[str, str]
 _Identity = tuple[int, str, str, str, int]
@@ -39,11 +35,14 @@ _LENIENT = frozenset({
 })  # fmt: skip
 
 
-def json_problems(reader: JsonSchema, writer: JsonSchema, *, is_lenient: bool = False) -> list[JsonProblem]:
+def json_problems(
+    reader: JsonSchema, writer: JsonSchema, *, is_lenient: bool = False, matching: MatchingTime | None = None
+) -> list[JsonProblem]:
     """The incompatibilities of two JSON schemas. Empty if all data that is valid for `writer` is valid for `reader`.
 
-    `is_lenient` lets optional properties come and go. Raises ValueError if the schemas cannot be compared."""
-    comparison = _Comparison(_LENIENT if is_lenient else frozenset())
+    `is_lenient` lets optional properties come and go. `matching` is the time for patterns, if several comparisons share
+    it. Raises ValueError if the schemas cannot be compared."""
+    comparison = _Comparison(_LENIENT if is_lenient else frozenset(), matching or MatchingTime(WORKER_S_MAX))
     try:
         return comparison.compare(model_of(writer.content, writer.scope), model_of(reader.content, reader.scope))
     except (TypeError, AttributeError, ArithmeticError):  # an imported schema was never checked
@@ -55,8 +54,10 @@ class _Comparison:
 
     `old` is the schema of the writer, and `new` that of the reader. None stands for a missing schema."""
 
-    def __init__(self, allowed: frozenset[str]) -> None:
+    def __init__(self, allowed: frozenset[str], matching: MatchingTime) -> None:
         self._allowed = allowed
+        self._matching = matching
+        self._patterns = PatternSet()
         # Cached results by the `_identity` of the old and the new schema. None marks a pair that is still being
         # compared, so that a recursive reference to it counts as compatible.
         self._results: dict[tuple[_Identity, _Identity], list[JsonProblem] | None] = {}
@@ -85,6 +86,12 @@ class _Comparison:
             raise ValueError("the schemas have too many differences")
         self._expansion.add(sum([len(path) for _, path in problems]))
         return problems
+
+    def matches(self, pattern: str, name: str) -> bool:
+        try:
+            return self._patterns.is_found(pattern, name, self._matching)
+        except InvalidPattern:
+            return False
 
     def _compare(self, old: JsonType, new: JsonType) -> list[JsonProblem]:
         if self._is_covered(old, new):
@@ -193,7 +200,8 @@ def _objects(comparison: _Comparison, old: JsonType, new: JsonType) -> list[Json
     for name in {**before, **now}:
         path = f"properties/{name}"
         if name not in now:
-            problems += _removed(comparison, old, new, before[name], _content_for(new.node, name), path, "PROPERTY")
+            allowed = _content_for(comparison, new.node, name)
+            problems += _removed(comparison, old, new, before[name], allowed, path, "PROPERTY")
         elif name not in before:
             problems += _added_property(comparison, old, new, name, path)
         else:
@@ -217,7 +225,7 @@ def _required(old: Mapping[str, Any], new: Mapping[str, Any]) -> list[JsonProble
 def _added_property(comparison: _Comparison, old: JsonType, new: JsonType, name: str, path: str) -> list[JsonProblem]:
     content = new.node["properties"][name]
     is_required, has_default = name in new.node.get("required", ()), _has_default(content)
-    allowed = _content_for(old.node, name)
+    allowed = _content_for(comparison, old.node, name)
     if allowed is True:
         if model_of(content, new.scope).kind == "any":
             return []
@@ -239,27 +247,16 @@ def _has_default(content: Any) -> bool:
     return isinstance(content, dict) and "default" in content
 
 
-def _content_for(node: Mapping[str, Any], name: str) -> Any:
+def _content_for(comparison: _Comparison, node: Mapping[str, Any], name: str) -> Any:
     """The schema for a property that `properties` does not name. True if everything is valid, False if nothing is."""
     patterns = node.get("patternProperties", {})
     for pattern, content in patterns.items():
-        if _matches(pattern, name):
+        if comparison.matches(pattern, name):
             return content
     additional = node.get("additionalProperties", node.get("unevaluatedProperties", True))
     # As in Confluent's registry, an object with `patternProperties` counts as refusing other names, unless it has a
     # schema that restricts their values.
     return False if patterns and additional in (True, {}) else True if additional == {} else additional
-
-
-def _matches(pattern: str, name: str) -> bool:
-    check_pattern_size(pattern)
-    try:
-        # `concurrent` releases the GIL, so that the event loop runs during the match.
-        return regex.search(pattern, name, timeout=MATCHING_TIMEOUT_S, concurrent=True) is not None
-    except regex.error:
-        return False
-    except TimeoutError:
-        raise ValueError(f"the pattern {pattern!r} takes too long") from None
 
 
 def _dependencies(comparison: _Comparison, old: JsonType, new: JsonType) -> list[JsonProblem]:

@@ -4,9 +4,14 @@ A schema can define several message types. A JSON object is written as the first
 object's fields. Otherwise it is written as the only type whose JSON can have exactly these fields. If the fields do not
 identify the type, the object names it in `"@type"`. An object that only just misses the first type gets a warning.
 
-A payload identifies a nested type by its index. Each `map` field adds a hidden nested type, which some serializers
-count and others skip. Writing counts the hidden types. Reading accepts both numberings, and prefers the one that counts
-them if the data fits both types or neither.
+A payload identifies a nested type by its index. Each `map` field adds a hidden nested type, and serializers count these
+in three ways. Writing uses the first. Reading uses the first that fits the data.
+
+| the hidden types count | who counts like this |
+|---|---|
+| only if the registered text spells them out | Java's serializer and deserializer |
+| always | serializers that take the index from protoc's descriptor, such as Python's |
+| never | Java's serializer with `normalize.schemas` |
 
 The mapping has no form for a time outside the years 1 to 9999, or for an `Any` whose type the schema lacks. In such a
 value, these types are ordinary messages: `{"seconds": "253402300800", "nanos": 0}`, `{"type_url": "…", "value": "…"}`.
@@ -28,7 +33,10 @@ from google.protobuf.message_factory import GetMessageClass
 
 from millstream.broker.extensions.schemas.protobuf.doubts import MessageChecks
 from millstream.broker.extensions.schemas.protobuf.layout import quoted
+from millstream.broker.extensions.schemas.protobuf.parser import parse_proto
 from millstream.broker.extensions.schemas.protobuf.schema import decode_descriptor, parse_protobuf
+from millstream.broker.extensions.schemas.protobuf.tree import Block, within
+from millstream.broker.extensions.schemas.protobuf.url_safe_bytes import UrlSafeBytes
 from millstream.broker.extensions.schemas.values.doubts import Doubt, count_near_fields
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records.varint import encode_varint, read_varint
@@ -49,6 +57,7 @@ _FLOAT_MAX = 3.4028235e38
 
 # The path to a message type: the index of a top-level message in the file, then one index for each level of nesting.
 Place = tuple[int, ...]
+_WAYS_TO_COUNT = 3
 
 
 class _Message(NamedTuple):
@@ -56,12 +65,10 @@ class _Message(NamedTuple):
 
     `names` are all names that JSON may use for the message's fields. `printed` are the fields that its JSON always has.
 
-    `place` and `place_in_text` are paths of indexes to the message. `place` also counts the nested messages that protoc
-    generates for maps, as a descriptor does. `place_in_text` does not, as in a .proto file."""
+    `places` has the path of indexes to the message for each way to count."""
 
     name: str
-    place: Place
-    place_in_text: Place
+    places: tuple[Place, ...]
     names: frozenset[str]
     printed: frozenset[str]
 
@@ -70,9 +77,10 @@ class ProtobufValues:
     """Reads and writes the values of one Protobuf schema.
 
     `text` is the schema, and `references` has the files that it imports. They must all have the same format:
-    descriptors in Base64, or .proto source. The constructor raises ValueError if the schema cannot be used."""
+    descriptors in Base64, or .proto source. `source` is the registered text, if `text` is its descriptor. The
+    constructor raises ValueError if the schema cannot be used."""
 
-    def __init__(self, text: str, references: Mapping[str, str]) -> None:
+    def __init__(self, text: str, references: Mapping[str, str], source: str = "") -> None:
         self._files, main = _files_of(text, references)
         self._pools: dict[frozenset[str], Any] = {}
         self._classes: dict[tuple[str, frozenset[str]], Any] = {}
@@ -82,11 +90,12 @@ class ProtobufValues:
         except TypeError as error:
             raise ValueError(str(error)) from None
         types = pool.FindFileByName(main.name).message_types_by_name
-        self._messages = list(_messages([types[each.name] for each in main.message_type], (), ()))
+        in_text = _places_in_text(source or text, main)
+        self._messages = list(_messages([types[each.name] for each in main.message_type], in_text))
         if not self._messages:
             raise ValueError("it has no message")
-        self._by_place = {each.place: each for each in self._messages}
-        self._by_place_in_text = {each.place_in_text: each for each in self._messages}
+        self._by_place = [{each.places[way]: each for each in self._messages} for way in range(_WAYS_TO_COUNT)]
+        self._base64 = UrlSafeBytes()
 
     def read(self, payload: bytes) -> tuple[Any, bool]:
         """Decode a payload. Returns its JSON value, and False if the schema lacks some fields. Raises ValueError."""
@@ -127,7 +136,9 @@ class ProtobufValues:
         failures: list[str] = []
         for form in _FORMS:
             try:
-                parsed = json_format.ParseDict(fields, self._class(message, form)(), descriptor_pool=self._pool(form))
+                parsed = self._class(message, form)()
+                url_safe = self._base64.of(parsed.DESCRIPTOR, fields)
+                json_format.ParseDict(url_safe, parsed, descriptor_pool=self._pool(form))
                 data = bytes(parsed.SerializeToString(deterministic=True))
             except (*_JSON_ERRORS, EncodeError) as error:
                 failures.append(str(error))
@@ -140,7 +151,8 @@ class ProtobufValues:
                 if doubts is not None:
                     doubts += self._checks.doubts(parsed.DESCRIPTOR, value)
                     doubts += self._choice_doubts(message, value)
-                return _place_bytes(message.place), data
+                    doubts += _index_doubts(message)
+                return _place_bytes(message.places[0]), data
         raise ValueError(f"{failures[0]}{advice}")
 
     def keeps_type(self, former: ProtobufValues, value: Mapping[str, Any]) -> bool:
@@ -169,9 +181,8 @@ class ProtobufValues:
     def _message_at(self, payload: bytes) -> tuple[_Message, bytes]:
         """The message type that a payload names, and the bytes of the message.
 
-        The payload begins with the indexes of its type. Some serializers count the nested messages that protoc
-        generates for maps, and others do not. If that leaves two candidates, the one that knows all fields of the data
-        is chosen."""
+        The payload begins with the indexes of its type. If the ways to count leave several candidates, the first one
+        that knows all fields of the data is chosen."""
         place = []
         try:
             count, position = read_varint(payload, 0)
@@ -181,10 +192,10 @@ class ProtobufValues:
         except (IndexError, KafkaError):
             raise ValueError("are cut off, or were not written with it") from None
         wanted, data = tuple(place) or (0,), payload[position:]
-        found = [places[wanted] for places in (self._by_place, self._by_place_in_text) if wanted in places]
+        found = [places[wanted] for places in self._by_place if wanted in places]
         if not found or count < 0:
             raise ValueError("belong to a message that it does not have")
-        if found[0] is found[-1]:
+        if all(each is found[0] for each in found):
             return found[0], data
         return next((each for each in found if self._describes(each, data)), found[0]), data
 
@@ -291,14 +302,38 @@ def _renamed(name: str, form: frozenset[str]) -> str:
     return f"{name}Fields" if name.removeprefix(".") in form else name
 
 
-def _messages(descriptors: Iterable[Any], around: Place, around_in_text: Place) -> Iterator[_Message]:
+def _places_in_text(source: str, file: Any) -> dict[str, Place]:
+    """The places of the messages that a .proto text declares, by full name. Empty if `source` is no such text."""
+
+    def places(block: Block, scope: str, around: Place) -> Iterator[tuple[str, Place]]:
+        for index, each in enumerate(block.blocks("message")):
+            yield within(scope, each.name), (*around, index)
+            yield from places(each, within(scope, each.name), (*around, index))
+
+    if any(each.nested_type for each in file.message_type):
+        with suppress(ValueError):
+            return dict(places(parse_proto(source), file.package, ()))
+    return {}
+
+
+def _messages(
+    descriptors: Iterable[Any], in_text: Mapping[str, Place], around: Place = (), around_without_maps: Place = ()
+) -> Iterator[_Message]:
     declared = [(index, each) for index, each in enumerate(descriptors) if not each.GetOptions().map_entry]
-    for index_in_text, (index, each) in enumerate(declared):
+    for index_without_maps, (index, each) in enumerate(declared):
         names = frozenset(name for field in each.fields for name in (field.name, field.json_name))
         printed = frozenset(field.name for field in each.fields if not field.has_presence)
-        places = (*around, index), (*around_in_text, index_in_text)
-        yield _Message(each.full_name, *places, names, printed)
-        yield from _messages(each.nested_types, *places)
+        places = (*around, index), (*around_without_maps, index_without_maps)
+        yield _Message(each.full_name, (in_text.get(each.full_name, places[0]), *places), names, printed)
+        yield from _messages(each.nested_types, in_text, *places)
+
+
+def _index_doubts(message: _Message) -> Iterator[Doubt]:
+    if message.places[0] != message.places[1]:
+        yield Doubt(
+            f"is stored as {message.name} with the index that Java's clients expect. Other clients may read another "
+            "type, because they also count maps: declare nested messages before the maps"
+        )
 
 
 def _is_complete(parsed: Any) -> bool:

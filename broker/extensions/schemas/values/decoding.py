@@ -18,6 +18,7 @@ import msgspec
 from millstream.broker.extensions.schemas.model_cache import CACHE_BYTES_MAX, ModelCache
 from millstream.broker.extensions.schemas.values.framing import Framed, SchemaName, Side
 from millstream.broker.extensions.schemas.values.schemas import AskRegistry, ValueSchema, find_schema, require_packages
+from millstream.protocol.records.varint import encode_varint
 
 # How many schemas are requested from the registry at once. Data without schemas can seem to name thousands of them.
 REQUESTED_MAX = 50
@@ -121,7 +122,7 @@ class SchemaCache:
             schema = await find_schema(ask, name)
             if schema is not None:
                 found[name] = Decoder(schema)
-                self._decoders.put(name, found[name], [schema.text, *schema.references.values()])
+                self._decoders.put(name, found[name], [schema.text, schema.source, *schema.references.values()])
 
 
 class Outcome(NamedTuple):
@@ -180,7 +181,7 @@ def _decoder_of(schema: ValueSchema) -> Decode:
     if schema.type == "PROTOBUF":
         from millstream.broker.extensions.schemas.protobuf.values import ProtobufValues
 
-        messages = ProtobufValues(schema.text, schema.references)
+        messages = ProtobufValues(schema.text, schema.references, schema.source)
 
         def read_message(payload: bytes) -> Reading:
             value, is_complete = messages.read(payload)
@@ -191,7 +192,10 @@ def _decoder_of(schema: ValueSchema) -> Decode:
     from millstream.broker.extensions.schemas.avro.decoding import AvroReader
     from millstream.broker.extensions.schemas.avro.schema import parse_avro
 
-    reader = AvroReader(parse_avro(schema.text, schema.references.values(), is_new=False, normalize=False).root)
+    root = parse_avro(schema.text, schema.references.values(), is_new=False, normalize=False).root
+    reader = AvroReader(root)
+    if root.kind == "bytes":  # Confluent's serializers leave out Avro's length
+        return lambda payload: Reading(*reader.read(encode_varint(len(payload)) + payload))
     return lambda payload: Reading(*reader.read(payload))
 
 

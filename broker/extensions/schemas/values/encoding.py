@@ -6,11 +6,9 @@ Avro needs no package, JSON Schema and Protobuf need those of the extra `schemas
 from __future__ import annotations
 
 import json
-import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import islice
 from typing import Any, NamedTuple
 
 from millstream.broker.client.exact_json import read_number, write_exactly
@@ -18,11 +16,11 @@ from millstream.broker.config.text_files import parse_json
 from millstream.broker.extensions.schemas.values.doubts import Doubt, DoubtReport
 from millstream.broker.extensions.schemas.values.framing import name_bytes
 from millstream.broker.extensions.schemas.values.schemas import ValueSchema, require_packages
+from millstream.broker.limited_patterns import MatchingTime
+from millstream.protocol.records.varint import read_varint
 
 # How many other versions of its subject an encoder looks for.
 VERSIONS_MAX = 1000
-# The limit of `$ref` and `allOf` entries that are searched for the type of a JSON Schema. They can form a cycle.
-ROOT_PARTS_MAX = 100
 ID_MAX = 2**31 - 1
 _MODULES = {"JSON": ("jsonschema",), "PROTOBUF": ("google.protobuf", "grpc_tools")}
 _ONLY_REFUSALS = DoubtReport("value", lambda sentence: None)
@@ -62,21 +60,33 @@ class _Format(NamedTuple):
     keeps_type: Callable[[Any, Any], bool] = lambda other, value: True
 
 
+_FormatOf = Callable[[ValueSchema], _Format]
+
+
 class Encoder:
     """Writes values with one schema. `find_version` looks up another version by its id, see `encode`.
 
+    `matching` limits the time of a JSON schema's patterns for all values together. A node passes one for each request.
+    Without it, each value has a limit of its own.
+
     The constructor takes long for a large schema, and raises ValueError if the schema cannot be used."""
 
-    def __init__(self, schema: ValueSchema, find_version: Callable[[int], ValueSchema | None] | None = None) -> None:
+    def __init__(
+        self,
+        schema: ValueSchema,
+        find_version: Callable[[int], ValueSchema | None] | None = None,
+        matching: MatchingTime | None = None,
+    ) -> None:
         require_packages(schema.type, _MODULES)
+        formats: dict[str, _FormatOf] = {"AVRO": _avro, "JSON": partial(_json, matching), "PROTOBUF": _protobuf}
         try:
-            format_of = {"AVRO": _avro, "JSON": _json, "PROTOBUF": _protobuf}[schema.type]
-            self._format = format_of(schema.text, schema.references)
+            self._format = formats[schema.type](schema)
         except (KeyError, ValueError, RecursionError) as error:
             raise ValueError(f"the schema {schema.id} cannot be used: {error}") from None
         self.is_for_text = self._format.is_for_text
         self._schema = schema
         self._find_version = find_version
+        self._matching = matching
         self._versions: dict[int, Encoder | None] = {schema.id: None}
 
     def encode(self, value: Any, read_with: int | None = None, report: DoubtReport = _ONLY_REFUSALS) -> Encoded:
@@ -137,7 +147,7 @@ class Encoder:
         if self._find_version is not None and number not in self._versions and len(self._versions) < VERSIONS_MAX:
             self._versions[number] = None
             if (schema := self._find_version(number)) is not None:
-                self._versions[number] = Encoder(schema)
+                self._versions[number] = Encoder(schema, matching=self._matching)
         return self._versions.get(number)
 
 
@@ -156,85 +166,43 @@ def json_problem(error: ValueError) -> str:
     return f"it is not valid JSON: {reason}"
 
 
-def _avro(text: str, references: Mapping[str, str]) -> _Format:
+def _avro(given: ValueSchema) -> _Format:
     from millstream.broker.extensions.schemas.avro.encoding import encode_avro, keeps_type
     from millstream.broker.extensions.schemas.avro.schema import parse_avro
 
-    schema = parse_avro(text, references.values(), is_new=False, normalize=False).root
+    schema = parse_avro(given.text, given.references.values(), is_new=False, normalize=False).root
     is_for_text = any(each.kind in ("string", "bytes") for each in schema.branches or [schema])
 
     def write(value: Any, doubts: list[Doubt]) -> tuple[bytes, bytes]:
-        return b"", encode_avro(schema, value, doubts)
+        data = encode_avro(schema, value, doubts)
+        # If the whole schema is "bytes", Confluent's serializers leave out Avro's length.
+        return b"", data[read_varint(data, 0)[1] :] if schema.kind == "bytes" else data
 
     return _Format(write, is_for_text, schema, partial(keeps_type, schema))
 
 
-def _json(text: str, references: Mapping[str, str]) -> _Format:
-    from urllib.parse import urljoin
+def _json(matching: MatchingTime | None, given: ValueSchema) -> _Format:
+    from millstream.broker.extensions.schemas.json_schema.values import JsonValues
 
-    from jsonschema.exceptions import UnknownType, ValidationError
-    from jsonschema.validators import Draft7Validator, validator_for
-    from referencing import Registry
-    from referencing.exceptions import Unresolvable
-    from referencing.jsonschema import DRAFT7
-
-    schema = json.loads(text)
-    base = schema.get("$id", "") if isinstance(schema, dict) else ""
-    try:
-        documents = [
-            (address, DRAFT7.create_resource(json.loads(each)))
-            for name, each in references.items()
-            for address in dict.fromkeys((name, urljoin(base, name)))
-        ]
-        # With a registry of its own, the validator fetches nothing from the network.
-        listed: Registry[Any] = Registry().with_resources(documents)
-        validator = validator_for(schema, default=Draft7Validator)(schema, registry=listed)
-    except (TypeError, AttributeError):  # an imported schema was never checked
-        raise ValueError("its $schema or $id is not a string") from None
+    values = JsonValues(given.text, given.references, matching)
     # "properties" and "required" do not apply to other values than objects.
-    keywords: set[str] = set()
-    with suppress(Unresolvable, TypeError, AttributeError, LookupError, ValueError):  # `write` reports a wrong schema
-        keywords.update(_root_keywords(schema, listed.resolver_with_root(DRAFT7.create_resource(schema))))
-    lacks_type = "type" not in keywords and keywords & {"properties", "required"}
+    lacks_type = "type" not in values.root_keywords and values.root_keywords & {"properties", "required"}
 
     def write(value: Any, doubts: list[Doubt]) -> tuple[bytes, bytes]:
         try:
             data = write_exactly(value, (",", ":")).encode()
         except ValueError:
             raise ValueError("NaN and Infinity are not numbers of JSON: use null or a text") from None
-        try:
-            validator.validate(value)
-        except ValidationError as error:
-            raise ValueError(f"{error.message} (at {error.json_path})") from None
-        except Unresolvable as error:
-            raise ValueError(f"the schema refers to {error.ref!r}, which it does not list") from None
-        except OverflowError:
-            raise ValueError("a number is too large to be checked") from None
-        except (UnknownType, TypeError, AttributeError, ArithmeticError):
-            raise ValueError("a keyword of the schema has a value of the wrong kind") from None
-        except re.error as error:
-            raise ValueError(f"Python cannot read its pattern {error.pattern!r}: {error}") from None
+        values.check(value)
         if lacks_type and not isinstance(value, dict | None):
             doubts.append(_NO_OBJECT)
         return b"", data
 
-    return _Format(write, isinstance(schema, dict) and "string" in str(schema.get("type")))
+    return _Format(write, isinstance(values.schema, dict) and "string" in str(values.schema.get("type")))
 
 
-def _root_keywords(schema: Any, resolver: Any) -> Iterator[str]:
-    """The keywords of a JSON Schema that apply to the whole value, also through `$ref` and `allOf`."""
-    parts = [(schema, resolver)]
-    for part, scope in islice(parts, ROOT_PARTS_MAX):
-        if isinstance(part, dict):
-            yield from part
-            parts += [(each, scope) for each in part.get("allOf", [])[:ROOT_PARTS_MAX]]
-            if "$ref" in part:
-                found = scope.lookup(part["$ref"])
-                parts.append((found.contents, found.resolver))
-
-
-def _protobuf(text: str, references: Mapping[str, str]) -> _Format:
+def _protobuf(given: ValueSchema) -> _Format:
     from millstream.broker.extensions.schemas.protobuf.values import ProtobufValues
 
-    messages = ProtobufValues(text, references)
+    messages = ProtobufValues(given.text, given.references, given.source)
     return _Format(messages.write, parsed=messages, keeps_type=messages.keeps_type)

@@ -29,13 +29,15 @@ class ValueSchema:
 
     `references`: the texts of the schemas that it refers to, by name. Older registries have no `guid`.
 
-    For Protobuf, the texts are descriptors in Base64 if the registry has that format."""
+    For Protobuf, the texts are descriptors in Base64 if the registry has that format. `source` is then the
+    registered text."""
 
     id: int
     guid: UUID | None
     type: str
     text: str
     references: Mapping[str, str]
+    source: str = ""
 
 
 async def find_schema(ask: AskRegistry, wanted: str | SchemaName) -> ValueSchema | None:
@@ -47,9 +49,9 @@ async def find_schema(ask: AskRegistry, wanted: str | SchemaName) -> ValueSchema
     found = await ask(path, "")
     if found is None:
         return None
-    kind, form = found.get("schemaType", "AVRO"), ""
+    kind, form, source = found.get("schemaType", "AVRO"), "", ""
     if kind == "PROTOBUF" and (serialized := await ask(path, _SERIALIZED)) is not None:
-        found, form = serialized, _SERIALIZED
+        found, form, source = serialized, _SERIALIZED, found["schema"]
     if isinstance(wanted, UUID):
         places = await ask(f"{path}/ids", "")
         if not places:
@@ -57,7 +59,7 @@ async def find_schema(ask: AskRegistry, wanted: str | SchemaName) -> ValueSchema
         found = {**found, "guid": str(wanted), "id": places[0]["id"]}
     number = wanted if isinstance(wanted, int) else int(found["id"])
     guid = UUID(found["guid"]) if found.get("guid") else None
-    return ValueSchema(number, guid, kind, found["schema"], await find_references(found, ask, form))
+    return ValueSchema(number, guid, kind, found["schema"], await find_references(found, ask, form), source)
 
 
 async def find_version(ask: AskRegistry, subject: str, number: int) -> ValueSchema | None:

@@ -184,3 +184,15 @@ def test_schema_of_another_type_is_refused_with_both_types(registry: ConsoleClie
     reason = registry.refusal("/schemas", {"subject": "retyped", "type": "JSON", "schema": "{}"})[1]
 
     assert reason.endswith("That version is in Avro, and this one in JSON Schema. Choose the same type")
+
+
+@pytest.mark.exhaustive
+def test_patterns_have_one_time_limit_for_all_lines_of_an_import(registry: ConsoleClient) -> None:
+    registry.change("/topics", name="slow")
+    registry.change("/schemas", subject="slow", type="JSON", schema='{"type": "string", "pattern": "^(a|aa)+$|!"}')
+    line, form = "a" * 26 + "!\n", {"value_format": "schema:slow"}
+
+    status, reason = registry.refusal("/topics/slow/lines", {"lines": line * 5000, **form})
+
+    assert (status, "nothing was sent" in reason, "takes too long" in reason) == (400, True, True)
+    assert registry.change("/topics/slow/lines", lines=line, **form).startswith("/topics/slow")

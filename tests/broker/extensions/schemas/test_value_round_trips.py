@@ -451,7 +451,7 @@ WITH_ANY = 'syntax = "proto3"; import "google/protobuf/any.proto"; message A { g
         ("PROTOBUF", WITH_ANY, '{"any": {"@type": 1}}', "an Any needs"),
         ("PROTOBUF", WITH_ANY, '{"any": {"@type": "x/google.protobuf.Duration"}}', "an Any needs"),
         ("PROTOBUF", WITH_ANY, r'{"\ud800": 1}', "does not match"),
-        ("JSON", {"pattern": r"^\p{L}+$"}, '"a"', "cannot read its pattern"),
+        ("JSON", {"pattern": r"^\p{Nothing}+$"}, '"a"', "is not valid"),
     ],
 )
 def test_value_on_which_a_package_fails_is_refused_with_a_reason(topic: Topic, kind, schema, line, reason) -> None:
@@ -535,7 +535,9 @@ def test_nested_message_is_read_when_its_index_does_not_count_the_entry_of_a_map
     assert topic.consume() == '{"id": 7}\n'
     topic.send_form(0)
 
-    assert topic.stored() == [original] * 2
+    topic.produce('{"id": 7}')
+
+    assert topic.stored() == [original] * 3
 
 
 @pytest.mark.exhaustive

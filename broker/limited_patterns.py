@@ -1,0 +1,155 @@
+"""Regular expressions in schemas and settings, and the time that one request may spend on matching.
+
+Python's `re` has no time limit and keeps the GIL, so even on a thread it can stop a node for hours. These patterns are
+matched by the package `regex` instead. It reads the syntax of `re`, and most of Java's and JavaScript's.
+
+patterns.py has the patterns in Kafka's requests, which have another syntax and stricter limits.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+if TYPE_CHECKING:
+    from regex import Pattern
+
+T = TypeVar("T")
+
+# The CPU time for the slow matches of one request: on a worker thread, and on the event loop.
+WORKER_S_MAX, EVENT_LOOP_S_MAX = 2.0, 0.1
+# A match within this time does not count as slow. Usual patterns need a hundredth of it.
+USUAL_S, USUAL_S_PER_CHARACTER = 200e-6, 5e-6
+# How long a match may run while it holds the GIL. A slower match is aborted, and run again with the GIL released. Most
+# matches are faster, and keeping the GIL saves them the wait to get it back on a busy node.
+LOCKED_S_MAX = 0.002
+# The compiler writes out repetitions such as {1000}. Each character that this adds needs a few hundred bytes.
+ADDED_CHARACTERS_MAX = 50_000
+# `regex` keeps hundreds of patterns in its own cache, so large ones stay out of it.
+CACHED_CHARACTERS_MAX = 1000
+
+# What `regex` lacks or misreads. It would take the braces in /users/{i} for a request to match approximately.
+_FOREIGN = re.compile(
+    r"""\\c(?P<control>[A-Za-z]) | \\[ux]\{(?P<code>[0-9a-fA-F]{1,6})\} | \\k<(?P<group>\w+)>
+      | \\[pPN]\{[^{}]*\} | \\. | (?P<brace>\{)(?![0-9]+\}|[0-9]*,[0-9]*\})""",
+    re.VERBOSE | re.DOTALL,
+)
+_TOKEN = re.compile(
+    r"""(?P<ignored>\(\?\#[^)]*\)?|\(\?[-\w]*\)) | (?P<open>\() | (?P<close>\)) | \{(?P<count>[0-9]*),?[0-9]*\}
+      | (?P<plus>\+) | \[\^?+\]?+(?:\[:\^?[a-z]+:\]|\\.|[^\]])*+\]? | \\[pPN]\{[^{}]*\} | \\?.""",
+    re.VERBOSE | re.DOTALL,
+)
+_VERBOSE, _LAYOUT = re.compile(r"\(\?\w*x"), re.compile(r"\s|#.*")
+
+
+class InvalidPattern(ValueError):
+    """The text is not a regular expression."""
+
+
+class MatchingTime:
+    """The CPU time that is left for the matches of one request. Once it is used up, every match fails."""
+
+    def __init__(self, limit_s: float) -> None:
+        self._limit_s = self._left_s = limit_s
+
+    def allow_for(self, text: str) -> None:
+        """Add the time that a usual pattern may need for `text`, so that any number of fast matches fits the limit."""
+        if self._left_s > 0:
+            self._left_s = min(self._left_s, self._limit_s) + USUAL_S + len(text) * USUAL_S_PER_CHARACTER
+
+    def run(self, method: Callable[..., T], *arguments: Any) -> T:
+        """Call a method of a pattern of `regex`, such as `search`. Raises TimeoutError."""
+        timeout_s, is_slow = LOCKED_S_MAX, False
+        while self._left_s > 0:
+            began_s = time.thread_time()
+            try:
+                found = method(*arguments, timeout=timeout_s, concurrent=is_slow)
+            except TimeoutError:
+                # `regex` counts the time of all threads, so time can be left for another attempt.
+                self.spend(time.thread_time() - began_s)
+                timeout_s, is_slow = max(self._left_s, LOCKED_S_MAX), True
+            else:
+                self.spend(time.thread_time() - began_s)
+                return found
+        raise TimeoutError
+
+    def spend(self, used_s: float) -> None:
+        """Raises TimeoutError if no time is left."""
+        self._left_s -= used_s
+        if self._left_s <= 0:
+            raise TimeoutError
+
+
+class PatternSet:
+    """Compiles the patterns of one schema or setting, each only once. They share one limit for their size."""
+
+    def __init__(self) -> None:
+        self._compiled: dict[str, Pattern[str]] = {}
+        self._added_count = 0
+
+    def compiled(self, pattern: str) -> Pattern[str]:
+        """Match the result with `MatchingTime.run`. Raises InvalidPattern, or ValueError if it is too large."""
+        if pattern not in self._compiled:
+            self._compiled[pattern] = self._compile(pattern)
+        return self._compiled[pattern]
+
+    def is_found(self, pattern: str, text: str, matching: MatchingTime) -> bool:
+        """Whether a part of the text matches. Raises like `compiled`, and ValueError if no time is left."""
+        search = self.compiled(pattern).search
+        matching.allow_for(text)
+        try:
+            return matching.run(search, text) is not None
+        except TimeoutError:
+            advice = "Check the text, or remove repetitions inside of others from the pattern, such as (a+)+"
+            raise ValueError(f"the pattern {pattern!r} takes too long. {advice}") from None
+
+    def _compile(self, pattern: str) -> Pattern[str]:
+        # Imported late: most nodes never see a pattern.
+        import regex
+
+        text = _FOREIGN.sub(_rewritten, pattern)
+        added = _added_characters(text)
+        if _VERBOSE.search(text):
+            added = max(added, _added_characters(_LAYOUT.sub("", text)))
+        if self._added_count + added > ADDED_CHARACTERS_MAX:
+            raise ValueError(f"the pattern {pattern!r} exceeds the limit of {ADDED_CHARACTERS_MAX} repeated characters")
+        try:
+            compiled = regex.compile(text, cache_pattern=len(text) + added <= CACHED_CHARACTERS_MAX)
+        except (regex.error, ValueError, KeyError, RecursionError) as error:  # KeyError: flags that contradict
+            raise InvalidPattern(f"the pattern {pattern!r} is not valid: {getattr(error, 'msg', error)}") from None
+        self._added_count += added
+        return compiled
+
+
+def _rewritten(part: re.Match[str]) -> str:
+    match part.lastgroup:
+        case "control":
+            return rf"\x{ord(part['control']) % 32:02x}"
+        case "code":
+            return rf"\U{int(part['code'], 16):08x}"
+        case "group":
+            return f"(?P={part['group']})"
+        case "brace":
+            return r"\{"
+    return part[0]
+
+
+def _added_characters(pattern: str) -> int:
+    """How much longer the pattern gets if the least number of each repetition is written out. A set counts as one."""
+    added = last = 0
+    lengths = [0]  # of each group that is open
+    for token in _TOKEN.finditer(pattern):
+        if token.lastgroup == "open":
+            lengths.append(1)
+        elif token.lastgroup in ("count", "plus"):
+            copies = last * int(token["count"][:20] or 0) if token.lastgroup == "count" else last
+            lengths[-1] += copies
+            added += copies
+            if added > ADDED_CHARACTERS_MAX:
+                break
+        elif token.lastgroup != "ignored":
+            last = lengths.pop() if token.lastgroup == "close" and len(lengths) > 1 else 1
+            lengths[-1] += last
+    return added

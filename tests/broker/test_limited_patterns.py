@@ -1,0 +1,72 @@
+"""Patterns of schemas and settings: their syntax, their size, and the time of one request."""
+
+import pytest
+
+from millstream.broker.limited_patterns import WORKER_S_MAX, InvalidPattern, MatchingTime, PatternSet
+
+GROUP = "[0-9a-f]{1,4}"
+IPV6 = "^(" + "|".join(f"({GROUP}:){{{n}}}(:{GROUP}){{{7 - n}}}" for n in range(1, 7)) + ")$"
+
+
+def is_found(pattern, text):
+    return PatternSet().is_found(pattern, text, MatchingTime(WORKER_S_MAX))
+
+
+@pytest.mark.parametrize(
+    ("pattern", "right", "wrong"),
+    [
+        (r"^[\p{L} ]+$", "Zoë Smith", "R2D2"),
+        (r"^[\w-.]+@", "a-b.c@d", "a b@d"),
+        (r"^(?<quote>['x])a\k<quote>$", "'a'", "'ax"),
+        (r"^\u{1F600}\cJ", "😀\n", "u"),
+        (r"^/users/{i}$", "/users/{i}", "/users/7"),
+        (r"^a{,2}\{1}$", "a{1}", "aaa{1}"),
+        ("(?x) ^ a{2} # twice\n $", "aa", "a"),
+        (IPV6, "1:2:3::4:5:6:7", "1:2"),
+        (r"^.{1,1000000}$", "a", ""),
+        (r"^a{5000}$", "a" * 5000, "a"),
+    ],
+    ids=range(10),
+)
+def test_ordinary_pattern_is_understood(pattern, right, wrong):
+    assert (is_found(pattern, right), is_found(pattern, wrong)) == (True, False)
+
+
+@pytest.mark.parametrize("pattern", ["(", r"\p{Nothing}", r"\u{110000}", "(?au)x"])
+def test_invalid_pattern_is_named(pattern):
+    with pytest.raises(InvalidPattern, match="is not valid"):
+        is_found(pattern, "")
+
+
+@pytest.mark.parametrize(
+    "pattern",
+    ["((a{1000}){1000}){1000}", "(a{999}[)]){999}", "(" * 30 + "a" + ")+" * 30, "(?x)(a{999} #)\n) {999}"],
+)
+def test_pattern_that_would_need_too_much_memory_is_refused(pattern):
+    with pytest.raises(ValueError, match="repeated characters"):
+        is_found(pattern, "")
+
+
+def test_patterns_of_one_set_share_the_limit_of_their_size():
+    patterns = PatternSet()
+    assert patterns.compiled("a{30000}") is patterns.compiled("a{30000}")
+    with pytest.raises(ValueError, match="repeated characters"):
+        patterns.compiled("b{30000}")
+
+
+def test_slow_matches_share_one_limit():
+    patterns, matching = PatternSet(), MatchingTime(0.02)
+    assert is_found("^(a|aa)+$|!", "a" * 20 + "!")
+
+    with pytest.raises(ValueError, match="takes too long"):
+        for _ in range(10_000):
+            patterns.is_found("^(a|aa)+$|!", "a" * 20 + "!", matching)
+    with pytest.raises(ValueError, match="takes too long"):
+        patterns.is_found("a", "a", matching)
+
+
+@pytest.mark.exhaustive
+def test_fast_matches_may_together_take_longer_than_the_limit():
+    patterns, matching = PatternSet(), MatchingTime(0.1)
+
+    assert all(patterns.is_found(r"^(\w+\.)*\w+@\w+\.org$", "a." * 100 + "b@c.org", matching) for _ in range(20_000))
