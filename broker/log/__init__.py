@@ -61,9 +61,9 @@ from millstream.broker.log.files.own_files import (
 from millstream.broker.log.files.partition_directory import decode_metadata, has_damaged_metadata_version, remove_paths
 from millstream.broker.log.log_config import LogConfig, LogConfigs
 from millstream.broker.log.log_manager import LogManager
-from millstream.broker.log.producers.producer_entry import ActiveProducer
+from millstream.broker.log.producers.producer_entry import ActiveProducer, is_later_sequence
 from millstream.broker.log.producers.producer_snapshots import replay_batches
-from millstream.broker.log.producers.producer_state import ProducerStates, earlier_batch_missing
+from millstream.broker.log.producers.producer_state import ProducerStates, SequenceGap, earlier_batch_missing
 from millstream.broker.log.replica.appending import AppendResult
 from millstream.broker.log.replica.partition_log import LogState, PartitionLog
 from millstream.broker.log.replica.pending_batches import NOT_PLAIN
@@ -147,6 +147,7 @@ __all__ = [
     "ReadResult",
     "Segment",
     "SegmentSource",
+    "SequenceGap",
     "StoredSlice",
     "TimestampOffset",
     "TopicIdPartition",
@@ -169,6 +170,7 @@ __all__ = [
     "has_damaged_metadata_version",
     "is_damaged_at",
     "is_deleted_partition",
+    "is_later_sequence",
     "is_log_file",
     "is_node_file",
     "is_partition_file",

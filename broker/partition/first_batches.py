@@ -28,15 +28,13 @@ from collections import OrderedDict
 from contextlib import suppress
 from typing import NamedTuple
 
-from millstream.broker.log import PartitionLog, earlier_batch_missing
+from millstream.broker.log import PartitionLog, earlier_batch_missing, is_later_sequence
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import BatchHeader, peek_batch_header
 
 # A node remembers one batch for each producer and partition, and at most this many. It forgets the oldest first: a
 # batch matters only until its producer has the response.
 REMEMBERED_MAX = 10_000
-
-_SEQUENCES = 2**31
 
 
 class _Previous(NamedTuple):
@@ -62,10 +60,18 @@ class FirstBatches:
         self._remember(log.topic_id, log.partition, header, log.log_end_offset)
         if previous is None or previous.producer_epoch != header.producer_epoch:
             return
-        is_later = 0 < (header.base_sequence - previous.base_sequence) % _SEQUENCES < _SEQUENCES // 2
+        is_later = is_later_sequence(header.base_sequence, previous.base_sequence)
         may_have_expired = previous.log_end_offset < log.producer_states.old_until
         if is_later and not may_have_expired:
             raise earlier_batch_missing(header)
+
+    def latest_sequence(self, log: PartitionLog, header: BatchHeader) -> int | None:
+        """The base sequence of the batch that is remembered for the producer and epoch of `header`, if there is one."""
+        by_name = self._previous.get((log.topic, log.partition, header.producer_id))
+        previous = self._previous.get((log.topic_id, log.partition, header.producer_id), by_name)
+        if previous is None or previous.producer_epoch != header.producer_epoch:
+            return None
+        return previous.base_sequence
 
     def refused(self, topic: bytes | str, index: int, records: bytes | memoryview, log_end_offset: int) -> None:
         """Remember a client's batch that was not appended, for any reason."""

@@ -39,6 +39,7 @@ from millstream.broker.partition.log_directory_sync import LogDirectorySync
 from millstream.broker.partition.partition import Partition
 from millstream.broker.partition.replica_files import ReplicaFiles
 from millstream.broker.partition.replica_logs import ReplicaLogs
+from millstream.broker.partition.sequence_gaps import SequenceGaps
 from millstream.broker.partition.truncation_queue import TruncationQueue
 from millstream.broker.partition.write_scheduler import WriteScheduler
 from millstream.broker.platform.clock import Clock
@@ -96,6 +97,7 @@ class PartitionTable:
         self._high_watermarks = high_watermarks
         self.files = ReplicaFiles(logs, node_id, self._high_watermarks)
         self.first_batches = FirstBatches()
+        self.sequence_gaps = SequenceGaps(self.first_batches)
         self._put_back = logs.put_back
         self._logs = ReplicaLogs(
             logs,

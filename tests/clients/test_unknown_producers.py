@@ -120,6 +120,24 @@ def test_records_arrive_in_order_when_the_first_batch_is_refused(cluster, topic,
     assert stored(cluster, topic) == earlier + VALUES
 
 
+@every_client
+def test_known_producer_keeps_its_epoch_when_a_batch_of_its_pipeline_is_refused(cluster, topic, client):
+    def epochs():
+        request = DescribeProducersRequest(topics=[TopicRequest(name=topic, partition_indexes=[0])])
+        with RawClient(cluster.bootstrap) as raw:
+            producers = raw.call(request, version=0).topics[0].partitions[0].active_producers
+        return [(each.producer_id, each.producer_epoch) for each in producers]
+
+    cluster.create_topic(topic)
+    with closing(client(cluster.bootstrap)) as producer:
+        producer.send(topic, [b"earlier"])
+        before = epochs()
+        fault = cluster.fail("Produce", topic=topic, error="NOT_ENOUGH_REPLICAS", times=1)
+        producer.send(topic, VALUES)
+    assert (fault.applied, epochs()) == (1, before)
+    assert stored(cluster, topic) == [b"earlier", *VALUES]
+
+
 @pytest.mark.exhaustive
 def test_batches_that_a_worker_validates_wait_for_the_first_one(cluster, topic):
     cluster.create_topic(topic)

@@ -17,6 +17,7 @@ from millstream.broker.log.segments.newest_writes import NewestWrites, WriteMemo
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log.log_storage import LogStorage
 from millstream.broker.partition.first_batches import FirstBatches, _Previous
+from millstream.broker.partition.sequence_gaps import SequenceGaps, _Gap
 from millstream.protocol.messages.fetch import FetchRequest
 from millstream.raft import Entry
 
@@ -32,6 +33,8 @@ LIMITED = (
     ReadPositions,
     FirstBatches,
     _Previous,
+    SequenceGaps,
+    _Gap,
     Timings,
     LRU_CACHE,
     FetchRequest,  # in an lru_cache

@@ -16,6 +16,8 @@ Unlike Kafka:
   does that. Produce does not bring back any of the 10,000 topics that were deleted last.
 - a batch gets NOT_ENOUGH_REPLICAS if the partition has no state for its producer, and this broker has refused or
   dropped an earlier batch of it. Kafka 4.4 stores the later batch, and the earlier one is lost.
+- a gap in a producer's sequences gets NOT_LEADER_OR_FOLLOWER for up to two attempts, if the leader is new or has
+  refused the missing batch. After Kafka's OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka can store records twice.
 - a transactional batch gets NOT_ENOUGH_REPLICAS if its partition got a new leader or a marker during the verification.
   Kafka returns NOT_LEADER_OR_FOLLOWER for the first, and INVALID_TXN_STATE for the second.
 

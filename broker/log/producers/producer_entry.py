@@ -10,6 +10,11 @@ NO_OFFSET = -1
 SEQUENCE_MAX = 0x7FFF_FFFF  # after this sequence number, producers wrap around to 0
 
 
+def is_later_sequence(sequence: int, other: int) -> bool:
+    """Whether a producer uses `sequence` after `other`. Of the two ways round, the shorter one counts."""
+    return 0 < (sequence - other) & SEQUENCE_MAX <= SEQUENCE_MAX // 2
+
+
 class ProducedBatch(NamedTuple):
     first_sequence: int
     last_offset_delta: int

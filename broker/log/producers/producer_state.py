@@ -13,6 +13,8 @@ Also finds gaps, fenced epochs and open transactions. In Kafka, `ProducerStateMa
 | same epoch, sequence not the last one + 1 (2^31-1 is followed by 0) | OUT_OF_ORDER_SEQUENCE_NUMBER |
 | not transactional while this producer has an open transaction here | INVALID_TXN_STATE |
 | begins a transaction that its coordinator has not confirmed | NOT_ENOUGH_REPLICAS, which all clients retry |
+
+If the sequence is above the expected one, the error is a `SequenceGap`: see partition/sequence_gaps.py.
 """
 
 from __future__ import annotations
@@ -24,7 +26,13 @@ from operator import itemgetter
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.producers.idle_producers import Expiration, IdleProducers
-from millstream.broker.log.producers.producer_entry import NO_OFFSET, ActiveProducer, ProducedBatch, ProducerEntry
+from millstream.broker.log.producers.producer_entry import (
+    NO_OFFSET,
+    ActiveProducer,
+    ProducedBatch,
+    ProducerEntry,
+    is_later_sequence,
+)
 from millstream.broker.log.producers.producer_snapshot_format import (
     PRODUCERS_PER_BLOCK,
     EncodedProducers,
@@ -55,6 +63,15 @@ RESTORED_KEPT_MS = 10 * 60_000
 
 # Gets each batch of a producer whose next sequence is unknown. Raises KafkaError to refuse it.
 CheckFirst = Callable[[BatchHeader], None]
+
+
+class SequenceGap(KafkaError):
+    """The log lacks a producer's records from `next_sequence` up to the batch with this `header`."""
+
+    def __init__(self, message: str, header: BatchHeader, next_sequence: int) -> None:
+        super().__init__(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, message)
+        self.header = header
+        self.next_sequence = next_sequence
 
 
 class Verification:
@@ -188,13 +205,13 @@ class ProducerStates:
                     return None
                 earlier = entry.find(sequence, last_offset_delta)
                 if earlier is None:
-                    raise out_of_order(header, f"the next sequence is {entry.next_sequence}")
+                    raise out_of_order(header, entry.next_sequence, f"the next sequence is {entry.next_sequence}")
                 return earlier
         elif epoch < entry.producer_epoch:
             raise stale_epoch(header, entry)
         elif sequence != 0:
             # KIP-360: a bumped epoch starts at sequence 0.
-            raise out_of_order(header, f"epoch {epoch} is new and must start at 0")
+            raise out_of_order(header, 0, f"epoch {epoch} is new and must start at 0")
         if is_transactional:
             if entry.transaction_first_offset == NO_OFFSET or epoch != entry.producer_epoch:
                 self._check_verified(header)
@@ -208,7 +225,7 @@ class ProducerStates:
             verification = self._check_verified(header)
             if header.base_sequence > verification.first_sequence:
                 if verification.has_own_epoch:
-                    raise out_of_order(header, "the transaction starts at 0")
+                    raise out_of_order(header, 0, "the transaction starts at 0")
                 raise earlier_batch_missing(header)
         if check_first is not None:
             check_first(header)
@@ -453,11 +470,11 @@ def _described(producer_id: int, state: ProducerEntry | StoredProducer) -> Activ
     )
 
 
-def out_of_order(header: BatchHeader, why: str) -> KafkaError:
-    return KafkaError(
-        ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
-        f"producer {header.producer_id} (epoch {header.producer_epoch}) sent sequence {header.base_sequence}: {why}",
-    )
+def out_of_order(header: BatchHeader, next_sequence: int, why: str) -> KafkaError:
+    message = f"producer {header.producer_id} (epoch {header.producer_epoch}) sent sequence {header.base_sequence}"
+    if header.base_sequence >= 0 and is_later_sequence(header.base_sequence, next_sequence):
+        return SequenceGap(f"{message}: {why}", header, next_sequence)
+    return KafkaError(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, f"{message}: {why}")
 
 
 def earlier_batch_missing(header: BatchHeader) -> KafkaError:

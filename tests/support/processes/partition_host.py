@@ -10,6 +10,7 @@ from millstream.broker.log import PartitionLog, Truncation
 from millstream.broker.metadata import PartitionImage
 from millstream.broker.partition import Partition
 from millstream.broker.partition.first_batches import FirstBatches
+from millstream.broker.partition.sequence_gaps import SequenceGaps
 from millstream.broker.partition.truncation_queue import truncate_now
 from millstream.broker.platform.clock import Clock, SystemClock
 from millstream.wal import StorageError
@@ -32,6 +33,9 @@ class StandaloneHost:
     machines: Mapping[int, str] = field(default_factory=dict)
     unsettled: dict[Partition, None] = field(default_factory=dict)
     first_batches: FirstBatches = field(default_factory=FirstBatches)
+
+    def __post_init__(self) -> None:
+        self.sequence_gaps = SequenceGaps(self.first_batches)
 
     def is_eligible(self, node_id: int, broker_epoch: int) -> bool:
         return True
