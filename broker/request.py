@@ -93,6 +93,11 @@ class Session:
         Otherwise the holder of a token could create new ones, and keep its access forever."""
         return self.principal != ANONYMOUS and not self.uses_token
 
+    @property
+    def is_librdkafka(self) -> bool:
+        """Whether the client is built on librdkafka. Those with a name of their own mention it in their version."""
+        return self.client_software_name.startswith(LIBRDKAFKA) or "librdkafka" in self.client_software_version
+
     def when_disconnected(self, key: Hashable, callback: Callable[[], object]) -> None:
         """Call `callback` when the connection has ended. Replaces an earlier callback with the same key."""
         if self.on_disconnect is None:

@@ -3,6 +3,11 @@
 v2 accepts null for all topics and adds an error for the whole request (KIP-88), v5 adds leader epochs (KIP-320), v6 is
 flexible, v7 can require stable offsets (KIP-447), v8 accepts several groups (KIP-709), v9 member epochs (KIP-848), v10
 names topics by id (KIP-516). v0 is not served, because its clients expect offsets in ZooKeeper.
+
+Unlike Kafka:
+- beside a group's NOT_COORDINATOR or COORDINATOR_LOAD_IN_PROGRESS, librdkafka gets UNSTABLE_OFFSET_COMMIT for each
+  partition that it has named. Only then does it always repeat the request. Otherwise its consumer may never read.
+- v3 repeats these two errors for each named partition. aiokafka ignores the group's error, and would reset its offsets.
 """
 
 from __future__ import annotations
@@ -37,10 +42,17 @@ GROUP_PERMISSION = permission_of(ApiKey.OFFSET_FETCH, Resource.GROUP)
 TOPIC_PERMISSION = permission_of(ApiKey.OFFSET_FETCH, Resource.TOPIC)
 
 TOP_LEVEL_ERROR_MIN_VERSION = 2
+AIOKAFKA_VERSION = 3
+UNSTABLE_MIN_VERSION = 7
 GROUPS_MIN_VERSION = 8
 TOPIC_ID_MIN_VERSION = 10
 # How many groups of a request are read concurrently. More at once would block the event loop for too long.
 GROUPS_AT_ONCE = 100
+# The errors of a group while its coordinator moves.
+MOVING = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+# librdkafka's logical offset for "ask the coordinator". If its assignment has changed during the request, it starts an
+# unstable partition from the offset in the response. With -1, it would then apply auto.offset.reset.
+LIBRDKAFKA_OFFSET_STORED = -1000
 
 
 async def handle(services: Services, context: RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse:
@@ -81,9 +93,12 @@ async def _fetch(
     if denied:
         return OffsetFetchResponseGroup(group_id=group.group_id, error_code=denied)
     refused: list[OffsetFetchResponseTopics] = []
-    if group.topics is not None:
-        group.topics, refused = await services.slices.run(_resolve(services, context, group.topics))
+    named = group.topics
+    if named is not None:
+        group.topics, refused = await services.slices.run(_resolve(services, context, named))
     response = await services.groups.offsets.fetch(group, require_stable=require_stable)
+    if response.error_code in MOVING and context.api_version >= UNSTABLE_MIN_VERSION and context.session.is_librdkafka:
+        response.topics = await services.slices.run(_to_ask_again(named or ()))
     if response.error_code:
         return response
     if group.topics is None:
@@ -119,11 +134,20 @@ def _resolve(
     return known, refused
 
 
-def _refused(topic: OffsetFetchRequestTopics, code: ErrorCode) -> Steps[OffsetFetchResponseTopics]:
+def _to_ask_again(topics: Sequence[OffsetFetchRequestTopics]) -> Steps[list[OffsetFetchResponseTopics]]:
+    """Responses that make librdkafka ask for these partitions again. They contain only what the request did."""
+    answers = []
+    for topic in topics:
+        answers.append((yield from _refused(topic, ErrorCode.UNSTABLE_OFFSET_COMMIT, LIBRDKAFKA_OFFSET_STORED)))
+        yield
+    return answers
+
+
+def _refused(topic: OffsetFetchRequestTopics, code: ErrorCode, offset: int = -1) -> Steps[OffsetFetchResponseTopics]:
     answer = OffsetFetchResponseTopics(name=topic.name, topic_id=topic.topic_id)
     for index in topic.partition_indexes:
         answer.partitions.append(
-            OffsetFetchResponsePartitions(partition_index=index, committed_offset=-1, error_code=code)
+            OffsetFetchResponsePartitions(partition_index=index, committed_offset=offset, error_code=code)
         )
         yield
     return answer
@@ -169,8 +193,9 @@ def _as_before_v8(
                 )
             )
             yield
-    if fetched.error_code and version < TOP_LEVEL_ERROR_MIN_VERSION:
-        # Versions without a top-level error report the error in each partition.
+    is_overlooked = version == AIOKAFKA_VERSION and fetched.error_code in MOVING
+    if is_overlooked or (fetched.error_code and version < TOP_LEVEL_ERROR_MIN_VERSION):
+        # The client reads only the errors of partitions.
         for requested in request.topics or ():
             answer = OffsetFetchResponseTopic(name=requested.name)
             response.topics.append(answer)

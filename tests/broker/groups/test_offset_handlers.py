@@ -92,11 +92,66 @@ def test_offset_fetch_works_in_every_version(node: HandlerNode, version: int) ->
 def test_failed_fetch_has_its_error_where_the_version_expects_it(node: HandlerNode, version: int) -> None:
     node.world.coordinator.on_resigned(0)
     response = node.send(ApiKey.OFFSET_FETCH, version, fetch_request(version, 0))
-    if version < 2:
+    if version in (1, 3):
         (partition,) = response.topics[0].partitions
         assert (partition.error_code, partition.committed_offset) == (ErrorCode.NOT_COORDINATOR, -1)
+        assert version == 1 or response.error_code == ErrorCode.NOT_COORDINATOR
     else:
         assert fetched(version, response) == (ErrorCode.NOT_COORDINATOR, [])
+
+
+LIBRDKAFKA = ("librdkafka", "2.0.2")
+
+
+@pytest.mark.parametrize("version", range(7, 11))
+@pytest.mark.parametrize(
+    "software", [LIBRDKAFKA, ("confluent-kafka-go", "2.3.0"), ("karafka", "v2.4.0-rdkafka-ruby-v0.15-librdkafka-v2.3")]
+)
+def test_librdkafka_is_asked_to_repeat_its_fetch_beside_not_coordinator(node, version, software):
+    node.world.commit(7)
+    node.world.coordinator.on_resigned(0)
+
+    response = node.send(ApiKey.OFFSET_FETCH, version, fetch_request(version, 0, 1), software=software)
+
+    group = response if version < 8 else response.groups[0]
+    assert group.error_code == ErrorCode.NOT_COORDINATOR
+    assert [(each.partition_index, each.error_code, each.committed_offset) for each in group.topics[0].partitions] == [
+        (index, ErrorCode.UNSTABLE_OFFSET_COMMIT, -1000) for index in (0, 1)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("version", "software", "everything"),
+    [(9, ("apache-kafka-java", "4.3.1"), False), (6, LIBRDKAFKA, False), (9, LIBRDKAFKA, True)],
+)
+def test_other_fetches_get_only_not_coordinator(node, version, software, everything):
+    node.world.coordinator.on_resigned(0)
+
+    response = node.send(
+        ApiKey.OFFSET_FETCH, version, fetch_request(version, 0, everything=everything), software=software
+    )
+
+    assert fetched(version, response) == (ErrorCode.NOT_COORDINATOR, [])
+
+
+def test_librdkafka_is_asked_to_repeat_its_fetch_while_the_coordinator_is_loading(node):
+    node.world.commit(7)
+    node.world.coordinator.on_resigned(0)
+    node.world.partition.hold()
+    node.world.partition.high_watermark = 0
+    node.world.coordinator.on_elected(node.world.partition, 7)
+
+    response = node.send(ApiKey.OFFSET_FETCH, 9, fetch_request(9, 0), software=LIBRDKAFKA)
+
+    assert fetched(9, response) == (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, [("orders", bytes(16), 0, -1000)])
+
+
+def test_librdkafka_gets_the_offsets_from_the_coordinator(node):
+    node.world.commit(7)
+
+    response = node.send(ApiKey.OFFSET_FETCH, 9, fetch_request(9, 0), software=LIBRDKAFKA)
+
+    assert fetched(9, response) == (ErrorCode.NONE, [("orders", bytes(16), 0, 7)])
 
 
 def test_fetch_returns_an_error_only_for_the_unknown_topic_id(node: HandlerNode) -> None:

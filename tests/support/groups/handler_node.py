@@ -112,10 +112,12 @@ class HandlerNode:
             state=NodeState(),
         )
 
-    def send(self, key: ApiKey, version: int, request: Any, *, listener: str = "PLAINTEXT") -> Any:
+    def send(self, key: ApiKey, version: int, request: Any, *, listener: str = "PLAINTEXT", software=None) -> Any:
         """Encode and decode both messages, so that they contain only the fields of this version."""
         received = decode(REQUESTS[key], version, encode(request, version))
         context = self.world.context(version)
         context.api_key, context.session.listener_name = key, listener
+        if software is not None:
+            context.session.client_software_name, context.session.client_software_version = software
         response = self.world.ask(HANDLERS[key].handle(self.services, context, received)).response
         return as_received(response, version)
