@@ -31,6 +31,7 @@ class Client:
     command: Callable[[], list[str]]
     default_acks: str = "all"
     kinds: tuple[str, ...] = (*WITHOUT_RACKS, "rack-consumer")
+    starts: tuple[str, ...] = ("early", "late")
     has_groups: bool = True
     has_tls: bool = True
 

@@ -26,6 +26,7 @@ GROUP_STATE = (("__consumer_offsets", 0), ("__share_group_state", 0))
 # The node that the operator asks. Only restarts affect it.
 WITNESS = 2
 SETTINGS = {
+    "admin.port": "0",
     "offsets.topic.num.partitions": "1",
     "share.coordinator.state.topic.num.partitions": "1",
     "replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector",

@@ -104,9 +104,6 @@ KNOWN_BUGS = (
     KnownBug("franz-go", "killed-coordinator", "consumer ended: .*unable to dial", SAME_CELL),
     KnownBug("franz-go", "restart-of-all", "consumer ended: .*unable to dial", SAME_CELL),
     KnownBug("kcat", "restart-of-all", "ended: .*All broker connections are down", SAME_CELL),
-    KnownBug("confluent-kafka", "rolling-restart", "late-.*consumer ended: .*Not coordinator", NOT_SEEN),
-    KnownBug("debian-librdkafka", "rolling-restart", "late-.*consumer ended: .*Not coordinator", NOT_SEEN),
-    KnownBug("kcat", "rolling-restart", "late-.*consumer ended: .*Not coordinator", NOT_SEEN),
 )
 
 

@@ -145,7 +145,7 @@ class Load:
         return [
             (cell, role, self.topics[f"{role.pace}-output" if role.kind == "producer" else role.pace])
             for cell, role in itertools.product(self.cells, self._roles)
-            if role.start == start and role.kind in cell.client.kinds
+            if role.start == start and start in cell.client.starts and role.kind in cell.client.kinds
         ]
 
     def _configure_share_groups(self) -> None:

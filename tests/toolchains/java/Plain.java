@@ -77,6 +77,9 @@ public class Plain {
     static Properties settings(String name) {
         Properties settings = new Properties();
         settings.putAll(Map.of("bootstrap.servers", System.getenv("BOOTSTRAP"), "client.id", name));
+        if (System.getenv("IDEMPOTENCE") != null) {
+            settings.put("enable.idempotence", "true");
+        }
         String mechanism = System.getenv("LOGIN_MECHANISM");
         if (mechanism != null) {
             String login = String.format(

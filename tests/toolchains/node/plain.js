@@ -9,6 +9,7 @@ const { BOOTSTRAP, LOGIN_MECHANISM: mechanism, LOGIN_USER: username, LOGIN_PASSW
 const brokers = BOOTSTRAP.split(',')
 const sasl = mechanism && { mechanism, username, password }
 const tls = mechanism && { ca: readFileSync(LOGIN_CA) }
+const idempotence = process.env.IDEMPOTENCE && { idempotent: true }
 const producers = {}
 
 async function kafkajs () {
@@ -17,7 +18,7 @@ async function kafkajs () {
   const connected = client => client.connect().then(() => client)
   return {
     async produce (name, topic, partition, value) {
-      producers[name] ??= await connected(kafka(name).producer())
+      producers[name] ??= await connected(kafka(name).producer(idempotence))
       await producers[name].send({ topic, messages: [{ partition: Number(partition), value }] })
     },
     async consume (name, topic, rackId) {
@@ -38,7 +39,7 @@ async function platformatic () {
   const settings = clientId => ({ clientId, bootstrapBrokers: brokers, ...(mechanism && { sasl, tls }) })
   return {
     async produce (name, topic, partition, value) {
-      producers[name] ??= new Producer(settings(name))
+      producers[name] ??= new Producer({ ...settings(name), ...idempotence })
       await producers[name].send({ messages: [{ topic, partition: Number(partition), value: Buffer.from(value) }] })
     },
     async consume (name, topic, clientRack) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"os"
 
 	"github.com/IBM/sarama"
 	"github.com/xdg-go/scram"
@@ -20,6 +21,9 @@ func (saramaClient) produce(name, topic string, partition int32, value string) {
 		config := saramaConfig(name)
 		config.Producer.Return.Successes = true // a SyncProducer requires it
 		config.Producer.Partitioner = sarama.NewManualPartitioner
+		if os.Getenv("IDEMPOTENCE") != "" {
+			config.Producer.Idempotent, config.Producer.RequiredAcks, config.Net.MaxOpenRequests = true, sarama.WaitForAll, 1
+		}
 		return sarama.NewSyncProducer(brokers, config)
 	})
 	record := &sarama.ProducerMessage{Topic: topic, Partition: partition, Value: sarama.StringEncoder(value)}

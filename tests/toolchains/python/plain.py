@@ -14,6 +14,7 @@ import traceback
 
 BOOTSTRAP = os.environ["BOOTSTRAP"]
 MECHANISM, USER, PASSWORD, CA = (os.environ.get(f"LOGIN_{name}") for name in ("MECHANISM", "USER", "PASSWORD", "CA"))
+IS_IDEMPOTENT = "IDEMPOTENCE" in os.environ
 
 
 class Confluent:
@@ -21,7 +22,8 @@ class Confluent:
         import confluent_kafka
 
         self._library = confluent_kafka
-        self._producer = functools.cache(lambda name: confluent_kafka.Producer(librdkafka_settings(name)))
+        own = {"enable.idempotence": True} if IS_IDEMPOTENT else {}
+        self._producer = functools.cache(lambda name: confluent_kafka.Producer(librdkafka_settings(name) | own))
 
     def produce(self, name, topic, partition, value):
         producer, outcomes = self._producer(name), []
@@ -93,7 +95,7 @@ class Aiokafka:
 
     async def _produce(self, name, topic, partition, value):
         if name not in self._producers:
-            producer = self._library.AIOKafkaProducer(**python_settings(name))
+            producer = self._library.AIOKafkaProducer(**python_settings(name), enable_idempotence=IS_IDEMPOTENT)
             await producer.start()
             self._producers[name] = producer
         await self._producers[name].send_and_wait(topic, value.encode(), partition=int(partition))
