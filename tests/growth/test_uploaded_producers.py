@@ -5,11 +5,12 @@ from __future__ import annotations
 import pytest
 from simulation.faults.stored_files import take
 
-from growth.long_log import LongLog, Producers, long_log
+from growth.long_log import SEGMENT_BYTES, LongLog, Producers, long_log
 from growth.rows_of_background_work import nothing
 from millstream.broker.extensions.tiering.object_store import INDEXES, LOG, decode_indexes, object_key
 from millstream.broker.log import ProducerStates
 from millstream.broker.log.producers.producer_snapshots import replay_batches
+from millstream.protocol.records import iterate_batches
 
 pytestmark = pytest.mark.exhaustive
 
@@ -32,7 +33,9 @@ def by_id(states):
 def assert_uploads_agree_with_their_batches(long):
     replayed = ProducerStates()
     for segment in long.remote_log.segments:
-        replay_batches(replayed, long.cluster.world.object_store.objects[key_of(long, segment, LOG)])
+        records = long.cluster.world.object_store.objects[key_of(long, segment, LOG)]
+        first = next(at for at, header in iterate_batches(records) if header.base_offset >= segment.start_offset)
+        replay_batches(replayed, records[first:])
         uploaded = uploaded_state(long, segment)
         assert (by_id(uploaded), uploaded.ongoing) == (by_id(replayed), replayed.ongoing)
 
@@ -51,6 +54,21 @@ def test_upload_has_the_producers_of_segments_that_retention_has_deleted(produce
 
         long.upload()
 
+        assert_uploads_agree_with_their_batches(long)
+
+
+@pytest.mark.parametrize("producers", [Producers.MANY, Producers.TRANSACTIONAL])
+def test_new_leader_continues_an_upload_that_ends_within_its_own_segment(producers):
+    with long_log(producers, 2, nodes=3, configs=TIERED | {"internal.segment.bytes": str(4 * SEGMENT_BYTES)}) as long:
+        long.log.roll()  # only on the leader
+        long.upload()
+        long.grow(8)
+        long.change_leader()
+        end_offset = long.remote_log.end_offset
+
+        long.upload()
+
+        assert long.remote_log.find(end_offset).base_offset < end_offset
         assert_uploads_agree_with_their_batches(long)
 
 
@@ -84,6 +102,23 @@ def test_upload_waits_for_the_store_when_only_that_has_the_earlier_producers():
         store.refused = set()
         long.upload()
         assert_uploads_agree_with_their_batches(long)
+
+
+@pytest.mark.parametrize(("suffix", "content"), [(INDEXES, None), (LOG, b"damaged")])
+def test_upload_warns_and_goes_on_when_the_only_earlier_producers_are_lost(caplog, suffix, content):
+    with long_log(Producers.MANY, 4, configs=TIERED) as long:
+        long.upload()
+        long.grow(3)
+        long.apply_retention()
+        long.restart()
+        objects, key = long.cluster.world.object_store.objects, key_of(long, long.remote_log.segments[-1], suffix)
+        del objects[key]
+        if content is not None:
+            objects[key] = content
+
+        long.upload()
+
+        assert caplog.text.count("uploads continue without the producers") == 1
 
 
 def test_upload_leaves_out_a_producer_that_has_expired():

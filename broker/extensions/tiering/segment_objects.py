@@ -315,6 +315,10 @@ async def download_producers(store: ObjectStore, remote: SegmentObjects) -> Know
     """Returns the producer state at the end of a segment. Raises ObjectStoreError and CorruptionError.
 
     Returns None if the metadata has shortened the segment, whose snapshot is then of a later offset."""
+    # A bucket refuses a range beyond the end of an object. That would look like an outage, for which uploads wait.
+    size_bytes = await store.head(remote.log_path)
+    if size_bytes is not None and size_bytes < remote.segment.size_bytes:
+        raise CorruptionError(f"{remote.log_path} is damaged: it has only {size_bytes} bytes")
     stored, end_offset = await _download_indexes(store, remote), remote.base_offset
     async for header in _last_headers(store, remote, stored):
         end_offset = header.next_offset

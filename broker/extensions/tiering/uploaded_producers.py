@@ -54,7 +54,16 @@ class UploadedProducers:
                 self._store, SegmentObjects.of(partition.topic_id, partition.index, previous)
             )
         except (ObjectStoreError, CorruptionError) as error:
-            if source.has_lost_earlier_producers and not isinstance(error, ObjectMissing | CorruptionError):
+            if not source.has_lost_earlier_producers:
+                logger.info("%s: the next upload reads its producers from older local segments: %s", partition, error)
+            elif isinstance(error, ObjectMissing | CorruptionError):
+                logger.warning(
+                    "%s: uploads continue without the producers that last wrote before offset %d, so a new replica "
+                    "may not recognise their retries: %s",
+                    partition,
+                    source.log.segments[0].base_offset,
+                    error,
+                )
+            else:
                 raise
-            logger.info("%s: the next upload reads its producers from the older local segments: %s", partition, error)
             return None

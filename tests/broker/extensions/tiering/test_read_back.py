@@ -10,7 +10,8 @@ from support.log import batch
 from support.processes.data_node import data_node
 from support.tiering import MemoryStore, copy_segments
 
-from millstream.broker.extensions.tiering.object_store import segment_of_key
+from millstream.broker.extensions.tiering.cloud_store import CloudStore
+from millstream.broker.extensions.tiering.object_store import one_part, segment_of_key
 from millstream.broker.extensions.tiering.segment_objects import (
     SegmentObjects,
     check_objects,
@@ -73,3 +74,18 @@ def test_producers_of_a_segment_are_used_unless_it_was_shortened(end_offset, pro
     listed = SegmentObjects.of(topic_id, 0, replace(remote.segment, end_offset=end_offset))
 
     assert asyncio.run(download_producers(store, listed)) == producers
+
+
+@pytest.mark.parametrize("kept_bytes", [0, 100, -1])
+def test_truncated_object_in_a_bucket_is_damage_and_no_outage(kept_bytes):
+    store, bucket = MemoryStore(), CloudStore("memory:///", {})
+    _, remote = uploaded(store)
+    store.objects[remote.log_path] = store.objects[remote.log_path][:kept_bytes]
+
+    async def download():
+        for key, data in store.objects.items():
+            await bucket.put(key, one_part(data))
+        await download_producers(bucket, remote)
+
+    with pytest.raises(CorruptionError, match="has only"):
+        asyncio.run(download())
