@@ -141,8 +141,8 @@ def name_unused(data_directory: str, found: DataListing) -> None:
     name_foreign(data_directory, found.foreign)
     if found.strays:
         logger.warning(
-            "%d directories in %s were set aside, for example %s. Rename them to put them back, or remove them to "
-            "free disk space",
+            "%d directories in %s were set aside, for example %s. `millstream cluster health` lists them. Remove "
+            "them to free disk space if you do not need their records",
             len(found.strays),
             data_directory,
             found.strays[0],
