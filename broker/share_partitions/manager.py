@@ -154,6 +154,10 @@ class SharePartitionManager:
         """For the reset of a test's cluster: `pass_time` must not affect later records with an old timestamp."""
         self._share_partitions.forget_passed_time()
 
+    def forget_groups(self) -> None:
+        """For the reset of a test's cluster, which deletes groups while their members still have sessions here."""
+        self._share_partitions.close()
+
     # Errors of a whole request are raised as KafkaError.
 
     async def fetch(

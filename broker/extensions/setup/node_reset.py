@@ -8,7 +8,7 @@ order, while faults/holding.py keeps its clients waiting:
 | `hold` | each node | checks that a reset is possible, and reads the set-up |
 | `settings` | one node | restores users, ACLs, quotas and dynamic settings, which could block the later steps |
 | `coordinators` | each node | resets its transactions, groups, schemas and queue time, and notes the leader epochs |
-| `records` | each node | only if the topics are kept: empties the partitions that it leads |
+| `records` | each node | if topics are kept: closes its share partitions, and empties the partitions that it leads |
 | `topics` | the same one node | deletes all topics or refills the kept ones, and applies the set-up |
 | `release` | each node | only catches up |
 
@@ -112,6 +112,8 @@ class NodeReset:
                     share_partitions.forget_passed_time()
             case "records":
                 await self._wait_until(_is_in_sync, "a replica is not in sync")
+                if (share_partitions := self._services.share_partitions_in_use()) is not None:
+                    share_partitions.forget_groups()
                 await emptying.empty_led_partitions(self._services, _topics_of_users(self._image))
             case "topics":
                 await self._with_client(self._refill_topics if options.keep_topics else self._reset_topics)
