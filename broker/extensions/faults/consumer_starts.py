@@ -7,11 +7,13 @@ nodes. The nodes of a test run on one machine, and have the same monotonic clock
 | what | is noted at |
 |---|---|
 | a classic member gets partitions | its JoinGroup request, except for the partitions that it keeps |
+| the same, if its software has no name | its next OffsetFetch: until then, aiokafka reads as in the last generation |
 | another member gets partitions | the first ConsumerGroupHeartbeat response that has them |
-| a connection starts to read a partition | its first Fetch of the partition, and each ListOffsets response after that |
+| a connection starts to read a partition | its last ListOffsets response, once it has fetched the partition |
 
-A member that gets a partition again may need no ListOffsets: it has committed, or keeps its position like kafka-python.
-So each further Fetch counts as a start, too, but as one that was `LOOKUP_S` earlier.
+A member may need no ListOffsets: it seeks to an offset, or keeps its position like kafka-python. But a Fetch alone
+proves little, because aiokafka goes on with its old positions during a rebalance. So each Fetch counts as a start that
+was `LOOKUP_S` earlier. A first Fetch with an invalid offset counts as none, which is noted as 0.
 
 All notes of a connection end with that connection.
 """
@@ -24,16 +26,19 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, TypeAlias
 
-from millstream.broker.extensions.faults.injection import FULL, OWN_SOFTWARE, serve_request
+from millstream.broker.extensions.faults.injection import FULL, OWN_SOFTWARE, UNNAMED_SOFTWARE, serve_request
 from millstream.broker.network import Api, Connection
 from millstream.broker.platform.real_time import monotonic_s
 from millstream.broker.request import RequestContext, Session
-from millstream.protocol import ApiKey, ProtocolError, TopicPartition
+from millstream.protocol import ApiKey, ProtocolError, TopicPartition, decode
 from millstream.protocol.fetch_bytes import SplitFetch, fetch_layout
 from millstream.protocol.messages.consumer_protocol import ConsumerProtocolSubscription, decode_embedded
+from millstream.protocol.messages.fetch import FetchRequest
 
-# The time that a new member gets for its start, before a connection that only goes on reading can stand for it.
+# The time that a new member gets for its start, before a Fetch without ListOffsets can stand for it.
 LOOKUP_S = 1.5
+# How long after its JoinGroup a member with unnamed software gets its partitions, if it sends no OffsetFetch.
+OFFSET_FETCH_S = 1.0
 
 _Times: TypeAlias = dict[TopicPartition, float]
 
@@ -45,19 +50,23 @@ class _Member:
     member_id: str
     joined_s: float
     owned_s: _Times
+    awaits_offsets: bool = False
 
 
 @dataclass(slots=True)
 class _Notes:
     client_id: str
     members: dict[str, _Member] = field(default_factory=dict)
+    looked_up_s: _Times = field(default_factory=dict)
     started_s: _Times = field(default_factory=dict)
     # The partitions and the time of the last Fetch.
     fetched: set[TopicPartition] = field(default_factory=set)
     fetched_s: float = 0.0
 
     def starts(self) -> _Times:
-        return self.started_s | {key: max(self.started_s[key], self.fetched_s - LOOKUP_S) for key in self.fetched}
+        started_s = {key: max(time_s, self.looked_up_s.get(key, 0.0)) for key, time_s in self.started_s.items()}
+        reading = [key for key in self.fetched if started_s[key]]
+        return started_s | {key: max(started_s[key], self.fetched_s - LOOKUP_S) for key in reading}
 
 
 class ConsumerStarts:
@@ -71,6 +80,7 @@ class ConsumerStarts:
         watchers = {
             ApiKey.JOIN_GROUP: self._join,
             ApiKey.CONSUMER_GROUP_HEARTBEAT: self._heartbeat,
+            ApiKey.OFFSET_FETCH: self._offset_fetch,
             ApiKey.LIST_OFFSETS: self._list_offsets,
             ApiKey.FETCH: self._fetch,
         }
@@ -100,7 +110,16 @@ class ConsumerStarts:
                 owned = decode_embedded(ConsumerProtocolSubscription, protocol.metadata).owned_partitions
                 kept = [(each.topic, index) for each in owned for index in each.partitions]
         member = _Member(request.member_id, monotonic_s(), dict.fromkeys(kept, 0.0))
+        if context.session.client_software_name == UNNAMED_SOFTWARE:
+            member.joined_s += OFFSET_FETCH_S
+            member.awaits_offsets = True
         self._notes(context.session).members[request.group_id] = member
+        return api.handle(services, context, request)
+
+    def _offset_fetch(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
+        for member in self._notes(context.session).members.values():
+            if member.awaits_offsets:
+                member.joined_s, member.awaits_offsets = monotonic_s(), False
         return api.handle(services, context, request)
 
     async def _heartbeat(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
@@ -117,12 +136,12 @@ class ConsumerStarts:
         return response
 
     async def _list_offsets(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
-        started_s = self._notes(context.session).started_s
+        looked_up_s = self._notes(context.session).looked_up_s
         response = await serve_request(api, services, context, request)
         for topic in response.topics:
             for each in topic.partitions:
-                if not each.error_code and (topic.name, each.partition_index) in started_s:
-                    started_s[topic.name, each.partition_index] = monotonic_s()
+                if not each.error_code:
+                    looked_up_s[topic.name, each.partition_index] = monotonic_s()
         return response
 
     def _fetch(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
@@ -135,7 +154,9 @@ class ConsumerStarts:
                 forgotten = ((each.topic or each.topic_id, each.partitions) for each in request.forgotten_topics_data)
                 notes.fetched = notes.fetched.difference(_existing(services, forgotten)) | named
             notes.fetched_s = monotonic_s()
-            notes.started_s.update(dict.fromkeys(named - notes.started_s.keys(), notes.fetched_s))
+            if new := named - notes.started_s.keys():
+                valid = set(_existing(services, _with_valid_offsets(services, context.api_version, request)))
+                notes.started_s.update({key: notes.fetched_s - LOOKUP_S if key in valid else 0.0 for key in new})
         return api.handle(services, context, request)
 
     def _repeated_fetch(self, begin_fast: Any, services: Any, connection: Connection, *arguments: Any) -> Any:
@@ -167,6 +188,18 @@ def _fetched(version: int, request: Any) -> Iterator[tuple[str | bytes, Iterable
     layout = fetch_layout(version)
     for head, partitions in filter(None, map(layout.split_topic, request.topics)):
         yield layout.name_of(head), [int.from_bytes(each[:4]) for each in partitions]
+
+
+def _with_valid_offsets(services: Any, version: int, request: Any) -> Iterator[tuple[str | bytes, Iterable[int]]]:
+    """Like `_fetched`, without the partitions for which the consumer must look up another offset or leader."""
+    decoded = decode(FetchRequest, version, request.body) if isinstance(request, SplitFetch) else request
+    table = services.partitions
+    for topic in decoded.topics:
+        for each in topic.partitions:
+            index = each.partition
+            found = table.find(topic.topic, index) if topic.topic else table.find_by_id(topic.topic_id, index)
+            if found and found.is_leader and found.log_start_offset <= each.fetch_offset <= found.log.log_end_offset:
+                yield topic.topic or topic.topic_id, [index]
 
 
 def _assigned(services: Any, topics: Iterable[Any]) -> Iterator[TopicPartition]:

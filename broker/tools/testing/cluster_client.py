@@ -226,6 +226,7 @@ class ClusterClient:
         until they have begun to read, so that they get the next record. If they do not begin, it only warns."""
         from millstream.broker.client.groups import find_group
         from millstream.broker.tools.testing.group_progress import subscription_warnings
+        from millstream.protocol import KafkaError
 
         seen, deadline = "it does not exist", monotonic_s() + timeout_s
 
@@ -237,10 +238,15 @@ class ClusterClient:
             return len(found.members) == members and found.state == ("Stable" if members else "Empty")
 
         self._wait_until(is_settled, f"group {group} has {members} members", timeout_s=timeout_s, seen=lambda: seen)
-        if members:
+        if not members:
+            return
+        try:
             self._wait_for_start(group, deadline)
-            for text in self._ask(lambda client: subscription_warnings(client, group)):
-                warn(text)
+            texts = self._ask(lambda client: subscription_warnings(client, group))
+        except KafkaError as error:  # for example, ACLs hide the group's offsets
+            texts = [f"cannot tell whether group {group} has begun to read: {error}"]
+        for text in texts:
+            warn(text)
 
     def _wait_for_start(self, group: str, deadline: float) -> None:
         from millstream.broker.client.groups import find_group

@@ -14,6 +14,7 @@ from typing import Any, TypeAlias
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.groups import GroupDescription, find_group
+from millstream.broker.client.offsets import committed_offsets
 from millstream.broker.client.share_groups import share_offsets
 from millstream.broker.metadata.topic_names import name_some
 from millstream.protocol import TopicPartition
@@ -70,23 +71,28 @@ def _not_started(client: Client, group: GroupDescription, reports: Sequence[Mapp
     for client_id, rows in (each for report in reports for each in report["starts"]):
         for topic, index, started_s in rows:
             starts[client_id, (topic, index)].append(started_s)
-    assignments = {reader: [time_s] for reader, time_s in _assignment_times(group, members).items()}
+    assignments = {reader: [time_s] for reader, time_s in _assignment_times(client, group, members).items()}
     client_ids = {member.client_id for member in group.members}
     for name in {name for name, client_id, *_ in members if client_id in client_ids} - {group.group}:
         if (other := find_group(client, name)) is not None:
-            for reader, time_s in _assignment_times(other, members).items():
+            for reader, time_s in _assignment_times(client, other, members).items():
                 assignments.get(reader, []).append(time_s)
     return {reader[1] for reader, times in assignments.items() if not _has_later_one_each(times, starts[reader])}
 
 
-def _assignment_times(group: GroupDescription, members: Iterable[Sequence[Any]]) -> dict[_Reader, float]:
-    """When the members got their partitions. 0 if no node knows that, for example after its restart."""
+def _assignment_times(
+    client: Client, group: GroupDescription, members: Iterable[Sequence[Any]]
+) -> dict[_Reader, float]:
+    """When the members got their partitions. 0 if no node knows that, for example after its restart.
+
+    It is also 0 for a partition with a committed offset, because a member needs no new start to get its records."""
     noted = [each[2:] for each in members if each[0] == group.group]
     # Until the last classic member has joined, the former owner of a partition may start to read it.
     last_join_s = max((joined_s for _, joined_s, _ in noted), default=0.0)
     owned_s = {(member_id, (topic, index)): time_s for member_id, _, rows in noted for topic, index, time_s in rows}
+    committed = committed_offsets(client, group.group)
     return {
-        (member.client_id, key): owned_s.get((member.member_id, key), last_join_s)
+        (member.client_id, key): 0.0 if key in committed else owned_s.get((member.member_id, key), last_join_s)
         for member in group.members
         for key in member.assignment
     }

@@ -4,7 +4,7 @@ import uuid
 from contextlib import closing
 
 import pytest
-from confluent_kafka import Consumer
+from confluent_kafka import Consumer, TopicPartition
 from support.exhaustive import mostly_exhaustive
 from support.processes.confluent import poll_until
 from support.processes.default_consumers import CONSUMERS, application
@@ -74,6 +74,14 @@ def test_open_consumer_gets_the_next_records_after_a_reset(cluster, name, kind, 
         cluster.reset(keep_topics=keep_topics)
         if name not in cluster.topics():
             cluster.produce(name, "creates the topic")
+        assert_next_records_arrive(cluster, recwarn, name, name, values)
+
+
+@pytest.mark.exhaustive
+def test_consumer_with_an_offset_beyond_the_end_gets_the_next_records(cluster, name, recwarn):
+    with closing(Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": name})) as former:
+        former.commit(offsets=[TopicPartition(name, index, 1000) for index in range(3)], asynchronous=False)
+    with application("classic", cluster.bootstrap, name, name) as values:
         assert_next_records_arrive(cluster, recwarn, name, name, values)
 
 
