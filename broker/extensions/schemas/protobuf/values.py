@@ -5,13 +5,14 @@ object's fields. Otherwise it is written as the only type whose JSON can have ex
 identify the type, the object names it in `"@type"`. An object that only just misses the first type gets a warning.
 
 A payload identifies a nested type by its index. Each `map` field adds a hidden nested type, and serializers count these
-in three ways. Writing uses the first. Reading uses the first that fits the data.
+in three ways. Writing uses the first. Reading uses the first that fits the data. Stored values depend on this order.
+No index suits all clients, so both directions warn where Java's clients would read another type.
 
 | the hidden types count | who counts like this |
 |---|---|
-| only if the registered text spells them out | Java's serializer and deserializer |
-| always | serializers that take the index from protoc's descriptor, such as Python's |
+| always | clients that take the index from a descriptor, such as Python's and Go's |
 | never | Java's serializer with `normalize.schemas` |
+| only if the registered text spells them out | Java's serializer and deserializer |
 
 The mapping has no form for a time outside the years 1 to 9999, or for an `Any` whose type the schema lacks. In such a
 value, these types are ordinary messages: `{"seconds": "253402300800", "nanos": 0}`, `{"type_url": "…", "value": "…"}`.
@@ -57,7 +58,7 @@ _FLOAT_MAX = 3.4028235e38
 
 # The path to a message type: the index of a top-level message in the file, then one index for each level of nesting.
 Place = tuple[int, ...]
-_WAYS_TO_COUNT = 3
+_WAYS_TO_COUNT = _IN_DESCRIPTOR, _WITHOUT_MAPS, _IN_TEXT = range(3)
 
 
 class _Message(NamedTuple):
@@ -94,12 +95,15 @@ class ProtobufValues:
         self._messages = list(_messages([types[each.name] for each in main.message_type], in_text))
         if not self._messages:
             raise ValueError("it has no message")
-        self._by_place = [{each.places[way]: each for each in self._messages} for way in range(_WAYS_TO_COUNT)]
+        self._by_place = [{each.places[way]: each for each in self._messages} for way in _WAYS_TO_COUNT]
         self._base64 = UrlSafeBytes()
 
-    def read(self, payload: bytes) -> tuple[Any, bool]:
-        """Decode a payload. Returns its JSON value, and False if the schema lacks some fields. Raises ValueError."""
-        message, data = self._message_at(payload)
+    def read(self, payload: bytes) -> tuple[Any, str | None]:
+        """Decode a payload. Raises ValueError.
+
+        Returns its JSON value, and a phrase for the user if that value may differ from what was written."""
+        place, data = _split(payload)
+        message = self._message_at(place, data)
         for form in _FORMS:
             try:
                 parsed = self._class(message, form).FromString(data)
@@ -118,7 +122,9 @@ class ProtobufValues:
                 continue
             if isinstance(value, dict) and self._implied(value) is not message:
                 value = {TYPE: message.name, **value}
-            return value, _is_complete(parsed)
+            if not _is_complete(parsed):
+                return value, "have fields that the schema lacks, which are not shown"
+            return value, self._other_reading(message, place, data)
         raise ValueError("have a field that Protobuf cannot print as JSON, such as NaN in a google.protobuf.Value")
 
     def write(self, value: Any, doubts: list[Doubt] | None = None) -> tuple[bytes, bytes]:
@@ -152,7 +158,7 @@ class ProtobufValues:
                     doubts += self._checks.doubts(parsed.DESCRIPTOR, value)
                     doubts += self._choice_doubts(message, value)
                     doubts += _index_doubts(message)
-                return _place_bytes(message.places[0]), data
+                return _place_bytes(message.places[_IN_DESCRIPTOR]), data
         raise ValueError(f"{failures[0]}{advice}")
 
     def keeps_type(self, former: ProtobufValues, value: Mapping[str, Any]) -> bool:
@@ -178,26 +184,21 @@ class ProtobufValues:
                 is_about_choice=True,
             )
 
-    def _message_at(self, payload: bytes) -> tuple[_Message, bytes]:
-        """The message type that a payload names, and the bytes of the message.
-
-        The payload begins with the indexes of its type. If the ways to count leave several candidates, the first one
-        that knows all fields of the data is chosen."""
-        place = []
-        try:
-            count, position = read_varint(payload, 0)
-            for _ in range(count):
-                index, position = read_varint(payload, position)
-                place.append(index)
-        except (IndexError, KafkaError):
-            raise ValueError("are cut off, or were not written with it") from None
-        wanted, data = tuple(place) or (0,), payload[position:]
-        found = [places[wanted] for places in self._by_place if wanted in places]
-        if not found or count < 0:
+    def _message_at(self, place: Place, data: bytes) -> _Message:
+        """If the ways to count leave several types, the first one that knows all fields of the data is chosen."""
+        found = [places[place] for places in self._by_place if place in places]
+        if not found:
             raise ValueError("belong to a message that it does not have")
         if all(each is found[0] for each in found):
-            return found[0], data
-        return next((each for each in found if self._describes(each, data)), found[0]), data
+            return found[0]
+        return next((each for each in found if self._describes(each, data)), found[0])
+
+    def _other_reading(self, chosen: _Message, place: Place, data: bytes) -> str | None:
+        """A phrase for the user if the data also fits the type that its indexes mean to Java's clients."""
+        other = self._by_place[_IN_TEXT].get(place, chosen)
+        if other is chosen or not self._describes(other, data):
+            return None
+        return f"are shown as {chosen.name}, but are {other.name} if Java's serializer wrote them"
 
     def _describes(self, message: _Message, data: bytes) -> bool:
         try:
@@ -324,15 +325,16 @@ def _messages(
         names = frozenset(name for field in each.fields for name in (field.name, field.json_name))
         printed = frozenset(field.name for field in each.fields if not field.has_presence)
         places = (*around, index), (*around_without_maps, index_without_maps)
-        yield _Message(each.full_name, (in_text.get(each.full_name, places[0]), *places), names, printed)
+        yield _Message(each.full_name, (*places, in_text.get(each.full_name, places[0])), names, printed)
         yield from _messages(each.nested_types, in_text, *places)
 
 
 def _index_doubts(message: _Message) -> Iterator[Doubt]:
-    if message.places[0] != message.places[1]:
+    if message.places[_IN_DESCRIPTOR] != message.places[_IN_TEXT]:
         yield Doubt(
-            f"is stored as {message.name} with the index that Java's clients expect. Other clients may read another "
-            "type, because they also count maps: declare nested messages before the maps"
+            f"is stored as {message.name}, but Java's deserializer will read another type or fail, because it numbers "
+            "the messages after a map differently: delete this version of the subject (not permanently), and register "
+            "the schema with its nested messages before the maps"
         )
 
 
@@ -341,6 +343,21 @@ def _is_complete(parsed: Any) -> bool:
     size = len(parsed.SerializePartialToString())
     parsed.DiscardUnknownFields()
     return size == len(parsed.SerializePartialToString())
+
+
+def _split(payload: bytes) -> tuple[Place, bytes]:
+    """The indexes with which a payload begins, and the bytes of its message. Raises ValueError."""
+    place = []
+    try:
+        count, position = read_varint(payload, 0)
+        for _ in range(count):
+            index, position = read_varint(payload, position)
+            place.append(index)
+    except (IndexError, KafkaError):
+        raise ValueError("are cut off, or were not written with it") from None
+    if count < 0:
+        raise ValueError("belong to a message that it does not have")
+    return tuple(place) or (0,), payload[position:]
 
 
 def _place_bytes(place: Place) -> bytes:

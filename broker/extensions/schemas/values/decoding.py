@@ -35,7 +35,7 @@ class Reading(NamedTuple):
     """A decoded value. `text` is the value as JSON.
 
     `unnamed` is the same JSON with plain values for Avro unions, such as `"a"` for `{"string": "a"}`. It is None if
-    `text` names no union branch. `loss` is a phrase for the user if `text` leaves out some of the data."""
+    `text` names no union branch. `loss` is a phrase for the user if `text` may lack or misread some data."""
 
     text: str
     unnamed: str | None = None
@@ -184,8 +184,7 @@ def _decoder_of(schema: ValueSchema) -> Decode:
         messages = ProtobufValues(schema.text, schema.references, schema.source)
 
         def read_message(payload: bytes) -> Reading:
-            value, is_complete = messages.read(payload)
-            loss = None if is_complete else "have fields that the schema lacks, which are not shown"
+            value, loss = messages.read(payload)
             return Reading(json.dumps(value, indent=2), loss=loss)
 
         return read_message

@@ -46,9 +46,9 @@ def order(tags):
 
 
 @pytest.mark.parametrize(
-    ("tags", "place", "doubt_count"), [(MAP, b"\4\0\2", 1), (ENTRY, b"\4\0\4", 0)], ids=["map", "entry"]
+    ("tags", "place", "doubt_count"), [(MAP, b"\4\0\4", 1), (ENTRY, b"\4\0\4", 0)], ids=["map", "entry"]
 )
-def test_nested_message_has_its_index_in_the_registered_text(tags, place, doubt_count):
+def test_nested_message_has_protocs_index_and_a_warning_if_java_counts_differently(tags, place, doubt_count):
     value = {"@type": "Order.Note", "text": ""}
 
     encoded = Encoder(order(tags)).encode(value)
@@ -58,12 +58,40 @@ def test_nested_message_has_its_index_in_the_registered_text(tags, place, doubt_
 
 
 @pytest.mark.parametrize(
-    ("payload", "value"), [(b"\4\0\2\x08\x07", {"count": 7}), (b"\4\0\4\x12\1x", {"text": "x"})], ids=["line", "note"]
+    ("payload", "value"),
+    [
+        (b"\4\0\2\x08\x07", {"count": 7}),
+        (b"\4\0\4\x12\1x", {"text": "x"}),
+        (b"\4\0\0\x08\x07", {"count": 7}),
+        (b"\4\0\2\x12\1x", {"text": "x"}),
+    ],
+    ids=["protoc-line", "protoc-note", "java-line", "java-note"],
 )
-def test_nested_message_is_also_read_with_the_index_that_protoc_gives_it(payload, value):
-    decoder = Decoder(order(MAP))
+def test_nested_message_is_read_with_either_index(payload, value):
+    reading = Decoder(order(MAP)).read(payload)
 
-    assert json.loads(decoder.read(payload).text) == value
+    assert (json.loads(reading.text), reading.loss) == (value, None)
+
+
+@pytest.mark.parametrize(
+    ("tags", "note"),
+    [(MAP, "are shown as Order.Line, but are Order.Note if Java's serializer wrote them"), (ENTRY, None)],
+    ids=["map", "entry"],
+)
+def test_stored_value_that_fits_two_nested_messages_keeps_its_type(tags, note):
+    reading = Decoder(order(tags)).read(b"\4\0\2")
+
+    assert (json.loads(reading.text), reading.loss) == ({"count": 0}, note)
+
+
+def test_nested_message_before_the_map_has_one_index_for_all_clients():
+    text = 'syntax = "proto3"; message Order { message Line { int32 count = 1; } map<string, string> tags = 1; }'
+    registered = parse_protobuf(text, {})
+    schema = ValueSchema(1, None, "PROTOBUF", registered.serialized(), {}, registered.text)
+
+    encoded = Encoder(schema).encode({"count": 7})
+
+    assert (encoded.place, list(encoded.doubts)) == (b"\4\0\0", [])
 
 
 def test_protobuf_bytes_are_read_in_the_standard_alphabet_without_a_warning():

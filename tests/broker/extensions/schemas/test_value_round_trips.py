@@ -535,9 +535,18 @@ def test_nested_message_is_read_when_its_index_does_not_count_the_entry_of_a_map
     assert topic.consume() == '{"id": 7}\n'
     topic.send_form(0)
 
+    assert topic.stored() == [original] * 2
+
+    topic.produce('{"id": 7}')
+    assert "Java's deserializer will read another type or fail" in topic.errors
+
+    topic.registry.delete_version(f"{topic.name}-value", 1)
+    advised = 'syntax = "proto3"; message A { message B { int32 id = 1; } map<string, string> tags = 1; }'
+    prefix = topic.register(advised, "PROTOBUF")
     topic.produce('{"id": 7}')
 
-    assert topic.stored() == [original] * 3
+    assert (topic.errors.count("Java"), topic.stored()[-1].value) == (0, prefix + b"\4\0\0\x08\x07")
+    assert topic.consume() == '{"id": 7}\n' * 4
 
 
 @pytest.mark.exhaustive
