@@ -11,6 +11,7 @@
 
 The mark `millstream_reset` and the option --millstream-reset return the shared node to its set-up file before a test.
 With `keep_topics=True` or --millstream-keep-topics, the reset empties the topics instead of deleting them.
+With a fixed port, every test counts as a user of the shared node, because its clients need no fixture to find it.
 
 pytest imports this module in every run, so it imports the rest only when a fixture is used.
 """
@@ -79,7 +80,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     about = "Set-up file with the topics, groups and more that the tests begin with."
     parser.getgroup("millstream").addoption("--millstream-setup", metavar="FILE", help=about)
     parser.addini("millstream_setup", about)
-    about = "Port of the shared node, for applications with a fixed address. Default: any free port."
+    about = "Start the shared node on this port before the first test, for applications with a fixed address."
     parser.getgroup("millstream").addoption("--millstream-port", metavar="PORT", type=int, help=about)
     parser.addini("millstream_port", about)
     about = "Give the shared node TLS and a login. Clients get their settings from millstream.client_settings."
@@ -149,10 +150,18 @@ def _watch_topics(request: pytest.FixtureRequest, shared: object) -> None:
             request.config.stash[_fixture_topics] = FixtureTopics(shared)
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _millstream_has_fixed_port(request: pytest.FixtureRequest, millstream_port: int | None) -> bool:
+    """Start a shared node that has a fixed port, before the suite's own fixtures connect to that port."""
+    if millstream_port:
+        request.getfixturevalue("millstream")
+    return bool(millstream_port)
+
+
 @pytest.fixture(autouse=True)
-def _millstream_marks(request: pytest.FixtureRequest) -> Iterator[None]:
+def _millstream_marks(request: pytest.FixtureRequest, _millstream_has_fixed_port: bool) -> Iterator[None]:
     """Reset the shared node, before the test's own fixtures use it. Afterwards, warn of marks that had no effect."""
-    if _wants_reset(request):
+    if _wants_reset(request, _millstream_has_fixed_port):
         _reset(request)
     yield
     for mark in request.node.own_markers:
@@ -319,14 +328,14 @@ def millstream_cluster(
         shutil.rmtree(directory, ignore_errors=True)
 
 
-def _wants_reset(request: pytest.FixtureRequest) -> bool:
+def _wants_reset(request: pytest.FixtureRequest, has_fixed_port: bool) -> bool:
     if request.node.get_closest_marker("millstream_reset") is not None:
         options = _options_of_mark(request, "millstream_reset")
         if unknown := options.keys() - MARK_PARAMETERS["millstream_reset"].keys():
             raise TypeError(f"the mark millstream_reset accepts only `enabled` and `keep_topics`, not {min(unknown)}")
         return bool(options.get("enabled", True))
     is_on = _is_on(request.config, "millstream_reset") or _is_on(request.config, "millstream_keep_topics")
-    return is_on and not {"millstream", "kafka_bootstrap"}.isdisjoint(request.fixturenames)
+    return is_on and (has_fixed_port or not {"millstream", "kafka_bootstrap"}.isdisjoint(request.fixturenames))
 
 
 def _reset(request: pytest.FixtureRequest) -> None:

@@ -206,3 +206,39 @@ def test_pytest_uses_a_fixed_port(way, used_port, tmp_path, monkeypatch):
     else:
         assert "2 passed in" in output, output
         assert ("protocol: SASL_SSL" in output) == (way == "secure")
+
+
+TESTS_WITHOUT_OUR_FIXTURES = """
+import os, pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
+
+ADDRESS = {"bootstrap.servers": f"localhost:{os.environ['PORT']}"}
+
+
+@pytest.fixture(scope="session", autouse=True)
+def orders():
+    admin = AdminClient(ADDRESS)
+    admin.create_topics([NewTopic("orders", 6)], request_timeout=20)["orders"].result()
+
+
+@pytest.mark.parametrize("turn", range(2))
+def test_only_this_order_exists(turn):
+    producer = Producer(ADDRESS)
+    producer.produce("orders", b"one", partition=5)
+    assert producer.flush(20) == 0
+    consumer = Consumer({**ADDRESS, "group.id": "billing"})
+    assert consumer.get_watermark_offsets(TopicPartition("orders", 5), 20) == (turn, turn + 1)
+    consumer.close()
+"""
+
+
+@pytest.mark.exhaustive
+def test_fixed_port_starts_and_resets_the_node_when_no_test_uses_a_fixture(tmp_path, monkeypatch):
+    [port] = free_ports(1)
+    (tmp_path / "test_application.py").write_text(TESTS_WITHOUT_OUR_FIXTURES)
+    monkeypatch.setenv("PORT", str(port))
+
+    output = run_application_tests(tmp_path, f"--millstream-port={port}", "--millstream-keep-topics")
+
+    assert "2 passed in" in output, output
