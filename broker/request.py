@@ -22,7 +22,7 @@ T = TypeVar("T")
 # The principal of clients that have neither logged in nor sent a certificate.
 ANONYMOUS = "User:ANONYMOUS"
 # How the software names of librdkafka, and of the clients that are built on it, begin.
-LIBRDKAFKA = ("librdkafka", "confluent-kafka")
+LIBRDKAFKA = ("librdkafka", "confluent-kafka", "ClickHouse")
 
 
 class Relogin(Protocol):
@@ -95,7 +95,7 @@ class Session:
 
     @property
     def is_librdkafka(self) -> bool:
-        """Whether the client is built on librdkafka. Those with a name of their own mention it in their version."""
+        """Whether the client is built on librdkafka. Most bindings with another name mention it in their version."""
         return self.client_software_name.startswith(LIBRDKAFKA) or "librdkafka" in self.client_software_version
 
     def when_disconnected(self, key: Hashable, callback: Callable[[], object]) -> None:

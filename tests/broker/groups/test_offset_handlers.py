@@ -105,7 +105,13 @@ LIBRDKAFKA = ("librdkafka", "2.0.2")
 
 @pytest.mark.parametrize("version", range(7, 11))
 @pytest.mark.parametrize(
-    "software", [LIBRDKAFKA, ("confluent-kafka-go", "2.3.0"), ("karafka", "v2.4.0-rdkafka-ruby-v0.15-librdkafka-v2.3")]
+    "software",
+    [
+        LIBRDKAFKA,
+        ("confluent-kafka-go", "2.3.0"),
+        ("karafka", "v2.4.0-rdkafka-ruby-v0.15-librdkafka-v2.3"),
+        ("ClickHouse", "v24.8.4.13-lts"),
+    ],
 )
 def test_librdkafka_is_asked_to_repeat_its_fetch_beside_not_coordinator(node, version, software):
     node.world.commit(7)
