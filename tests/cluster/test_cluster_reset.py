@@ -36,14 +36,12 @@ def running(*arguments):
 
 
 @contextmanager
-def cluster_run(directory, nodes):
+def cluster_run(directory, nodes, *options):
     (directory / "orders.txt").write_text("seed\n")
     (directory / "setup.yaml").write_text("topics: {orders: {records: orders.txt}}")
     waiting = ["sh", "-c", 'echo "$MILLSTREAM_CLUSTER"; cat']
-    with (
-        running("cluster", "run", "--nodes", nodes, "--setup", directory / "setup.yaml", "--", *waiting) as path,
-        closing(SurroundingCluster(path)) as cluster,
-    ):
+    options = ["--nodes", nodes, "--setup", directory / "setup.yaml", *options]
+    with running("cluster", "run", *options, "--", *waiting) as path, closing(SurroundingCluster(path)) as cluster:
         yield cluster
 
 
@@ -142,6 +140,22 @@ def test_neither_command_nor_request_resets_stored_data(program, tmp_path):
 
         assert (refused.returncode, "cluster run" in refused.stderr, statuses) == (1, True, [403] * 3)
         assert content(client) == {"orders": [b"kept"]}
+
+
+def test_log_dirs_is_reset_only_if_it_had_no_data(tmp_path):
+    options = ["--set", f"log.dirs={tmp_path / 'data'}"]
+    with cluster_run(tmp_path, 1, *options) as cluster:
+        cluster.produce("orders", "old")
+        with cluster.configured({"num.partitions": 1}, pytest.fail):  # the node restarts with its own data
+            cluster.reset()
+        cluster.produce("orders", "kept")
+        cluster.stop()
+
+    with cluster_run(tmp_path, 1, *options) as cluster:
+        refused = command(cluster.directory)
+        assert (refused.returncode, "log.dirs" in refused.stderr) == (1, True)
+        assert request(cluster.control_address, body=KEEP) == 500
+        assert content(cluster) == {"orders": [b"seed", b"kept"]}
 
 
 def test_pytest_does_not_reset_while_another_run_uses_the_cluster(used):

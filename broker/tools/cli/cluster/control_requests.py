@@ -84,6 +84,11 @@ class ClusterRequests:
         from millstream.broker.extensions.faults.rules import RULES_DIRECTORY, FaultRules, ResetOptions, address_file
         from millstream.broker.tools.cli.cluster.resetting import reset_nodes
 
+        if found := self._cluster.found_data:
+            raise ClientError(
+                f"the cluster is not reset, because {found[0]} had data before `millstream cluster run` used it: "
+                "remove the setting log.dirs, or name an empty directory"
+            )
         if "pid" in request and any(map(_is_alive, self._user_pids - {request["pid"]})):
             raise ClientError("the cluster is not reset, because another run of pytest uses it at the same time")
         control = self._cluster.directory / CONTROL_DIRECTORY

@@ -107,6 +107,8 @@ class LocalCluster:
         self._required_port = first_port if is_for_tests else 0
         # The listener that `bootstrap` names, if the settings have `listeners`.
         self._listener: Listener | None = None
+        # Whether a node had used it before this cluster did, for each data directory that node 1 has had.
+        self._was_used: dict[Path, bool] = {}
         self._reserved = ReservedPorts(chosen_http_ports(settings, node_count))
         try:
             self.plan = _plan(directory, node_count, first_port, self._reserved, is_for_tests=is_for_tests)
@@ -140,6 +142,11 @@ class LocalCluster:
     def needs_other_login(self) -> bool:
         """Whether `bootstrap` needs TLS or a login that only the author of the settings knows."""
         return self._listener is not None and self._listener.security_protocol != self._own_protocol
+
+    @property
+    def found_data(self) -> list[Path]:
+        """The data directories of node 1 that are older than this object. The setting `log.dirs` can name any one."""
+        return [path for path, was_used in self._was_used.items() if was_used]
 
     @property
     def _own_protocol(self) -> str:
@@ -260,9 +267,13 @@ class LocalCluster:
         self._http_ports.reserve_for(self._apply_settings(), settings.keys())
 
     def _apply_settings(self) -> BrokerConfig:
-        """Choose the listener for `bootstrap`. Returns the configuration of the first node. Raises ConfigError."""
+        """Choose the listener for `bootstrap`, and note `found_data`. Raises ConfigError.
+
+        Returns the configuration of the first node."""
         self._listener = None
         config = BrokerConfig.from_properties(self._settings_of(self.plan[0]))
+        data = Path(config.data_directory).resolve()
+        self._was_used.setdefault(data, os.path.exists(data / "meta.properties"))
         if "listeners" in self._settings and config.listeners:
             protocol, port = self._own_protocol, self._required_port
             self._listener = bootstrap_listener(config, node_count=len(self.plan), protocol=protocol, port=port)
