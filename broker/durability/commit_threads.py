@@ -125,6 +125,11 @@ class CommitThreads:
         except Exception as error:  # noqa: BLE001 - see `_fail`
             self._fail(error)
 
+    @property
+    def in_flight_bytes(self) -> int:
+        """The appended bytes that are not durable yet."""
+        return self.appended_bytes - self._committed_bytes
+
     def activity(self) -> CommitActivity:
         """A commit counts only while it is being written, so that a busy event loop does not look like a slow disk."""
         writing = [writer.appended_bytes for writer in self._writing()]

@@ -19,7 +19,13 @@ from functools import partial
 from typing import NamedTuple, Protocol
 
 from millstream.broker.durability.commit_threads import CommitThreads
-from millstream.broker.durability.copy_or_sync import is_full, logs_to_sync, may_sync
+from millstream.broker.durability.copy_or_sync import (
+    EARLY_COMMIT_BYTES_MIN,
+    EarlyCommits,
+    is_full,
+    logs_to_sync,
+    may_sync,
+)
 from millstream.broker.durability.segment_syncs import SegmentSyncs
 from millstream.broker.durability.write_back import WriteBack, WriteStep
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
@@ -98,11 +104,14 @@ class Committer:
         self._collected: list[_Collected] = []
         self._collected_bytes = 0
         self._collected_logs: set[RecordSource] = set()
+        # The logs of the last commit that began, until it has ended.
+        self._committing_logs: set[RecordSource] = set()
         self._catch_up_waits: dict[asyncio.Future[None], None] = {}
         self.has_failed = False
         self._end_of_iteration = end_of_iteration
         volume = volume or Volume()
         self._disk = volume.estimate
+        self._early_commits = EarlyCommits(self._disk)
         self._threads = CommitThreads(
             journal,
             platform,
@@ -173,7 +182,7 @@ class Committer:
             return
         may_refer = may_sync(self._collected_bytes)
         self._collected, self._collected_bytes = [], 0
-        self._collected_logs.clear()
+        self._committing_logs, self._collected_logs = self._collected_logs, set()
         referenced = self._enqueue_references(collected) if may_refer else ()
         waiting, enqueue, sequence = self._waiting, self.journal.enqueue, self.journal.next_sequence - 1
         for kind, parts, on_durable, source, _ in collected:
@@ -229,10 +238,15 @@ class Committer:
         self._gathered_requests += request_count
         if (
             self._gathered_requests >= GATHERED_REQUESTS_MAX
-            or is_full(self._collected_bytes, len(self._collected_logs), self._disk)
+            or (self._collected_bytes >= EARLY_COMMIT_BYTES_MIN and self._gains_nothing_by_waiting())
             or not self._end_of_iteration.gather(self._begin_commit)
         ):
             self._begin_commit()
+
+    def _gains_nothing_by_waiting(self) -> bool:
+        logs = self._collected_logs
+        is_early = self._early_commits.should_begin(self._threads.in_flight_bytes, len(logs | self._committing_logs))
+        return is_early or is_full(self._collected_bytes, len(logs), self._disk)
 
     def _begin_commit(self) -> None:
         self._end_of_iteration.cancel_gathering(self._begin_commit)
@@ -268,6 +282,8 @@ class Committer:
             for source, step in due_steps.items():
                 self._write_back.add(source, step)
         waiting = self._waiting
+        if not waiting or waiting[-1][0] <= durable_sequence:
+            self._committing_logs.clear()
         while waiting and waiting[0][0] <= durable_sequence:
             try:
                 waiting.popleft()[1]()
@@ -282,6 +298,7 @@ class Committer:
         self._due_steps.clear()
         self._collected, self._collected_bytes = [], 0
         self._collected_logs.clear()
+        self._committing_logs.clear()
         self._end_catch_up_waits(error)
         self._on_failure(error)
 

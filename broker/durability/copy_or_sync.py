@@ -1,4 +1,4 @@
-"""Decides which records a commit copies into the journal, and when it is full. It has no state and does no I/O.
+"""Decides which records a commit copies into the journal, and when waiting for more is useless. It does no I/O.
 
 Records that are copied are written twice. Syncing their segment writes them once, but costs requests and round trips.
 A commit takes the way that costs less by the `DiskEstimate`, and in doubt the journal: needless copies cost half of the
@@ -7,6 +7,9 @@ bandwidth at most, while needless syncs can cost nearly all of it.
 A commit is full when its logs have enough bytes for a sync each. Further records would save little, so it begins at
 once, and the event loop reads the next requests while the disk works. A commit that began earlier would have to copy.
 On a network volume no commit is full, because each further commit would wait for the round trips of its syncs.
+
+With many partitions, or few requests in flight, a commit copies its records however long it waits. It then begins
+early, so that the event loop and the disk need not take turns (`EarlyCommits`).
 """
 
 from __future__ import annotations
@@ -25,6 +28,30 @@ SEGMENT_ONLY_BYTES_MIN = 256 * 1000
 # needs more CPU time.
 FULL_COMMIT_BYTES_MIN = 1000 * 1000
 FULL_LOG_BYTES_MIN = 100 * 1000
+# A smaller commit always waits for more records, because its sync costs more than its bytes.
+EARLY_COMMIT_BYTES_MIN = 100 * 1000
+# Commits begin early after so many checks in a row have shown that waiting saves no copy.
+USELESS_WAITS_MIN = 32
+
+
+class EarlyCommits:
+    """Finds out whether commits would copy their records even if they waited for all requests in flight.
+
+    Early commits are small, so their sizes cannot show that. The bytes in flight can: the records that have arrived and
+    are not durable yet. Their peak is about the same whenever the commits begin."""
+
+    def __init__(self, disk: DiskEstimate) -> None:
+        self._disk = disk
+        self._useless_waits = 0
+
+    def should_begin(self, in_flight_bytes: int, log_count: int) -> bool:
+        """Call it when more records have arrived for a commit of at least `EARLY_COMMIT_BYTES_MIN`."""
+        # Small syncs pay only if the event loop can read one half of the requests while the disk syncs the other.
+        if in_flight_bytes >= log_count * _copied_bytes_max(in_flight_bytes // 2, log_count, self._disk):
+            self._useless_waits = 0
+        else:
+            self._useless_waits += 1
+        return self._useless_waits >= USELESS_WAITS_MIN
 
 
 def is_full(commit_bytes: int, log_count: int, disk: DiskEstimate) -> bool:
