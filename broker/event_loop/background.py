@@ -170,8 +170,18 @@ async def in_worker(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> 
 
 
 async def in_interruptible_worker(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-    """Like `in_worker`, for work that grows with the data. A cancellation ends it at its next `end_if_interrupted`."""
-    return await _interruptible(asyncio.to_thread(work, *args, **kwargs))
+    """Like `in_worker`, for work that grows with the data. A cancellation ends it at its next `end_if_interrupted`.
+
+    Threads switch more often meanwhile. Otherwise the event loop would wait 5 ms for the GIL after each system call."""
+
+    def with_short_pauses() -> T:
+        short_pauses.thread_started()
+        try:
+            return work(*args, **kwargs)
+        finally:
+            short_pauses.thread_ended()
+
+    return await _interruptible(asyncio.to_thread(with_short_pauses))
 
 
 async def run_with_worker(steps: WorkerSteps[T]) -> T:
@@ -257,11 +267,12 @@ class ShortPauses:
     While it is active, Python switches threads more often, and rarely collects garbage. A collection stops all threads,
     and building a large result would trigger several collections that free nothing.
 
-    Use it only on the event loop's thread."""
+    Any thread may call `thread_started` and `thread_ended`. The rest is for the event loop's thread."""
 
     def __init__(self) -> None:
         self._active = 0
         self._threads = 0
+        self._threads_lock = threading.RLock()  # a finalizer can end a pause at any moment
         self._usual_interval_s = 0.0
         self._usual_thresholds = (0, 0, 0)
 
@@ -289,15 +300,17 @@ class ShortPauses:
         """Switch threads more often, until a matching call of `thread_ended`.
 
         Unlike `begin`, this does not delay garbage collection, so it suits a thread that computes for hours."""
-        if not self._threads:
-            self._usual_interval_s = sys.getswitchinterval()
-            sys.setswitchinterval(SWITCH_INTERVAL_S)
-        self._threads += 1
+        with self._threads_lock:
+            if not self._threads:
+                self._usual_interval_s = sys.getswitchinterval()
+                sys.setswitchinterval(SWITCH_INTERVAL_S)
+            self._threads += 1
 
     def thread_ended(self) -> None:
-        self._threads -= 1
-        if not self._threads:
-            sys.setswitchinterval(self._usual_interval_s)
+        with self._threads_lock:
+            self._threads -= 1
+            if not self._threads:
+                sys.setswitchinterval(self._usual_interval_s)
 
 
 short_pauses = ShortPauses()
