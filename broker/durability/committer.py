@@ -104,7 +104,7 @@ class Committer:
         self._collected: list[_Collected] = []
         self._collected_bytes = 0
         self._collected_logs: set[RecordSource] = set()
-        # The logs of the last commit that began, until it has ended.
+        # The logs whose records last entered the journal, until these are durable. Earlier commits may have others.
         self._committing_logs: set[RecordSource] = set()
         self._catch_up_waits: dict[asyncio.Future[None], None] = {}
         self.has_failed = False

@@ -8,8 +8,8 @@ A commit is full when its logs have enough bytes for a sync each. Further record
 once, and the event loop reads the next requests while the disk works. A commit that began earlier would have to copy.
 On a network volume no commit is full, because each further commit would wait for the round trips of its syncs.
 
-With many partitions, or few requests in flight, a commit copies its records however long it waits. It then begins
-early, so that the event loop and the disk need not take turns (`EarlyCommits`).
+With many partitions, or few requests in flight, a commit becomes full only when all requests wait for it, or never. It
+then begins early, so that the event loop and the disk need not take turns (`EarlyCommits`).
 """
 
 from __future__ import annotations
@@ -28,17 +28,17 @@ SEGMENT_ONLY_BYTES_MIN = 256 * 1000
 # needs more CPU time.
 FULL_COMMIT_BYTES_MIN = 1000 * 1000
 FULL_LOG_BYTES_MIN = 100 * 1000
-# A smaller commit always waits for more records, because its sync costs more than its bytes.
+# A smaller commit never begins early, because its sync costs more than its bytes.
 EARLY_COMMIT_BYTES_MIN = 100 * 1000
 # Commits begin early after so many checks in a row have shown that waiting saves no copy.
 USELESS_WAITS_MIN = 32
 
 
 class EarlyCommits:
-    """Finds out whether commits would copy their records even if they waited for all requests in flight.
+    """Finds out whether too few bytes are in flight for commits that sync their segments.
 
     Early commits are small, so their sizes cannot show that. The bytes in flight can: the records that have arrived and
-    are not durable yet. Their peak is about the same whenever the commits begin."""
+    are not durable yet. If producers keep a fixed number of requests in flight, early commits do not lower their peak."""
 
     def __init__(self, disk: DiskEstimate) -> None:
         self._disk = disk

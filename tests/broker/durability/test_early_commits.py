@@ -32,7 +32,7 @@ def decisions(early, in_flight, log_count, *, rounds=USELESS_WAITS_MIN):
 
 @pytest.mark.parametrize(("in_flight", "log_count"), [(5, 8), (32, 32), (32, 100), (125, 1000)])
 @pytest.mark.parametrize("disk", [LOCAL_DISK, NETWORK_VOLUME, {}], ids=["local", "network", "not measured"])
-def test_commits_begin_early_when_all_requests_together_would_be_copied(disk, in_flight, log_count):
+def test_commits_begin_early_when_half_of_the_requests_cannot_fill_one(disk, in_flight, log_count):
     assert all(decisions(EarlyCommits(disk_with(disk)), in_flight, log_count)[USELESS_WAITS_MIN:])
 
 
