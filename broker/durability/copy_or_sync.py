@@ -38,7 +38,7 @@ class EarlyCommits:
     """Finds out whether too few bytes are in flight for commits that sync their segments.
 
     Early commits are small, so their sizes cannot show that. The bytes in flight can: the records that have arrived and
-    are not durable yet. If producers keep a fixed number of requests in flight, early commits do not lower their peak."""
+    are not durable yet. If producers limit their requests in flight, early commits do not lower the peak."""
 
     def __init__(self, disk: DiskEstimate) -> None:
         self._disk = disk

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+from contextlib import closing
 
 import pytest
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
@@ -66,17 +67,24 @@ class Service:
 
     def committed_offsets(self):
         partitions = [TopicPartition("orders", index) for index in range(PARTITIONS)]
+        return [each for group in self.groups.values() for each in group.committed(partitions, DEADLINE_S)]
 
-        def fetch():
-            """A new cluster spreads its partitions over the processes, and librdkafka does not follow a coordinator."""
+    def leaders(self):
+        with closing(consumer(self.node.bootstrap, group_id="leaders")) as client:
+            partitions = client.list_topics("orders", DEADLINE_S).topics["orders"].partitions
+        return {each.leader for each in partitions.values() if each.leader >= 0}
+
+    def end_offset(self, partition):
+        def ask():
+            """librdkafka does not repeat this request while a leader changes."""
             try:
-                return [each for group in self.groups.values() for each in group.committed(partitions, DEADLINE_S)]
+                return self.groups[NAMES[0]].get_watermark_offsets(partition, DEADLINE_S)
             except KafkaException as error:
-                if error.args[0].code() != KafkaError.NOT_COORDINATOR:
+                if error.args[0].code() != KafkaError.NOT_LEADER_FOR_PARTITION:
                     raise
                 return None
 
-        return wait_until(fetch, "the committed offsets")
+        return wait_until(ask, "the end offset")[1]
 
     def values(self, index):
         return [
@@ -94,9 +102,11 @@ class Service:
         shutil.rmtree(self.node.data_directory)
         said = self.message("restore", backup, "--data", self.node.data_directory, *options)
         self.node.start()
+        if "--as-new-cluster" in options:
+            wait_until(lambda: len(self.leaders()) == PARTITIONS, "the partitions to be spread over the processes")
         self.connect()
         for each in self.committed_offsets():
-            assert each.offset <= self.groups[NAMES[0]].get_watermark_offsets(each, DEADLINE_S)[1]
+            assert each.offset <= self.end_offset(each)
         return said
 
 
