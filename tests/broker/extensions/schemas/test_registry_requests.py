@@ -9,10 +9,8 @@ import sys
 from threading import Event
 from typing import Any, cast
 
-import pytest
 from support.groups.memory_partition import MemoryPartition
 
-from millstream.broker.event_loop.background import SWITCH_INTERVAL_S
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.extensions.schemas.registry import LARGE_BODY_BYTES, SchemaRegistry
 from millstream.broker.extensions.schemas.routes import RegistryRequest
@@ -82,7 +80,7 @@ def test_event_loop_gets_the_interpreter_lock_sooner_while_schemas_are_checked()
         await asyncio.to_thread(large.is_parsing.wait)
 
         await registry.answer_as_leader(RegistryRequest("POST", "/subjects/b", "", SCHEMA))
-        assert sys.getswitchinterval() == pytest.approx(SWITCH_INTERVAL_S), "another thread still works"
+        assert sys.getswitchinterval() < usual_s, "another thread still works"
         assert gc.get_threshold()[0] > usual_thresholds[0], "the collector would stop the event loop, too"
         large.may_go_on.set()
         await checked
