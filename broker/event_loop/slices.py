@@ -40,8 +40,8 @@ Steps: TypeAlias = Generator[Any, None, T]
 # The length of a slice. All work that starts in one event-loop iteration shares one slice, and what does not fit is
 # queued. Each later iteration gives one slice to queued work that has begun, and one to work that has not.
 SLICE_MS = 5
-# Paced work pauses this many times as long as it has run.
-PAUSE_FACTOR = 4
+# Paced work pauses this many times as long as it has run, for each level of its urgency.
+PAUSE_FACTORS = (4, 2, 1)
 # Longer messages are decoded in slices, because they may hold tens of thousands of elements.
 DECODED_AT_ONCE_BYTES_MAX = 64 * 1024
 # A request with at most this many elements, such as topics and partitions, is handled without a pause.
@@ -128,19 +128,20 @@ class Slices:
         measured = work if measure is None else _measured(work, measure)
         start_task(measured, TaskKind.ROUTINE, loop=self._loop, kept_in=self._tasks)
 
-    async def run_paced(self, steps: Steps[T], is_urgent: Callable[[], bool]) -> T:
-        """Like `run`, for background work that yields no futures. It leaves most time to clients, until it `is_urgent`.
+    async def run_paced(self, steps: Steps[T], urgency: Callable[[], int]) -> T:
+        """Like `run`, for background work that yields no futures. It pauses after each step, to leave time to clients.
 
-        Slices would take up to half of the loop's time, so a busy node would fall behind."""
+        The pauses get shorter as `urgency` rises from 0. Only after the last of PAUSE_FACTORS does the work run in
+        slices: they delay a request in each iteration that it needs, so a busy node would fall behind."""
         with closing(steps):
-            while not is_urgent():
+            while (level := urgency()) < len(PAUSE_FACTORS):
                 began_ms = self._now_ms()
                 try:
                     next(steps)
                 except StopIteration as end:
                     result: T = end.value
                     return result
-                if pause_ms := PAUSE_FACTOR * min(self._now_ms() - began_ms, self._slice_ms):
+                if pause_ms := PAUSE_FACTORS[level] * min(self._now_ms() - began_ms, self._slice_ms):
                     await asyncio.sleep(pause_ms / 1000)
             return await self.run(steps)
 

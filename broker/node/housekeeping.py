@@ -231,7 +231,7 @@ class Housekeeping:
         # of all journal entries before `next_sequence`.
         steps = self._logs.begin_checkpoint_steps(self._journal.next_sequence)
         threads_max = self._logs.disk.volume.sync_threads_from_now()
-        checkpoint = await self._slices.run_paced(steps, is_urgent=lambda: threads_max() > 1)
+        checkpoint = await self._slices.run_paced(steps, urgency=lambda: threads_max() - 1)
         await self._sync(checkpoint)
         await in_worker(self._journal.trim, checkpoint.sequence, checkpoint.kept_owners)
         self._journal_bytes_kept = self._journal.size_bytes

@@ -178,7 +178,7 @@ def test_cancelled_work_is_closed_and_does_no_further_step() -> None:
     asyncio.run(scenario())
 
 
-def test_paced_work_pauses_after_each_step_until_it_is_urgent() -> None:
+def test_paced_work_pauses_after_each_step_until_it_is_most_urgent() -> None:
     async def scenario() -> None:
         work, seen_ms, loop = Work(), set(), asyncio.get_running_loop()
 
@@ -187,8 +187,9 @@ def test_paced_work_pauses_after_each_step_until_it_is_urgent() -> None:
             loop.call_soon(watch)
 
         loop.call_soon(watch)
-        assert await work.slices().run_paced(work.steps("paced", 4 + SLICE_MS), lambda: work.now_ms >= 3) == "paced"
-        assert sorted(seen_ms)[:4] == [1, 2, 3, 3 + SLICE_MS]
+        steps = work.steps("paced", 7 + SLICE_MS)
+        assert await work.slices().run_paced(steps, urgency=lambda: work.now_ms // 2) == "paced"
+        assert sorted(seen_ms)[:7] == [1, 2, 3, 4, 5, 6, 6 + SLICE_MS]
 
     asyncio.run(scenario())
 
@@ -197,7 +198,7 @@ def test_paced_work_is_closed_when_it_is_cancelled_during_a_pause() -> None:
     async def scenario() -> None:
         work = Work()
         steps = work.steps("paced", 100)
-        running = asyncio.create_task(work.slices().run_paced(steps, lambda: False))
+        running = asyncio.create_task(work.slices().run_paced(steps, lambda: 0))
         asyncio.get_running_loop().call_soon(running.cancel)
         await asyncio.wait([running])
         assert (work.done, list(steps)) == (["paced"], [])
