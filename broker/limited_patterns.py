@@ -1,16 +1,21 @@
 """Regular expressions in schemas and settings, and the time that one request may spend on matching.
 
 Python's `re` has no time limit and keeps the GIL, so even on a thread it can stop a node for hours. These patterns are
-matched by the package `regex` instead. It reads the syntax of `re`, and most of Java's and JavaScript's.
+matched by the package `regex` instead. It reads the syntax of `re`, and most of Java's and JavaScript's. Words keep
+the meaning that they have in `re`, because user names and the validity of stored values depend on it.
 
 patterns.py has the patterns in Kafka's requests, which have another syntax and stricter limits.
 """
 
 from __future__ import annotations
 
+import json
 import re
+import subprocess
+import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 if TYPE_CHECKING:
@@ -29,6 +34,8 @@ LOCKED_S_MAX = 0.002
 ADDED_CHARACTERS_MAX = 50_000
 # `regex` keeps hundreds of patterns in its own cache, so large ones stay out of it.
 CACHED_CHARACTERS_MAX = 1000
+# The longest wait for a process that matches a larger pattern. Its CPU time has the limit of the request.
+PROCESS_S_MAX = 60.0
 
 # What `regex` lacks or misreads. It would take the braces in /users/{i} for a request to match approximately.
 _FOREIGN = re.compile(
@@ -42,10 +49,32 @@ _TOKEN = re.compile(
     re.VERBOSE | re.DOTALL,
 )
 _VERBOSE, _LAYOUT = re.compile(r"\(\?\w*x"), re.compile(r"\s|#.*")
+_ASCII, _ESCAPE = re.compile(r"\(\?\w*a"), re.compile(r"\\.", re.DOTALL)
+
+# In `regex`, words include combining marks, and exclude numbers such as ². This list begins and ends with a property,
+# so that a hyphen beside it makes no range.
+_WORD = r"\p{L}_\p{N}"
+_WORDS = {
+    r"\w": f"[{_WORD}]",
+    r"\W": f"[^{_WORD}]",
+    r"\b": f"(?(?<=[{_WORD}])(?![{_WORD}])|(?=[{_WORD}]))",
+    r"\B": f"(?(?<=[{_WORD}])(?=[{_WORD}])|(?![{_WORD}]))",
+}
+
+_SEARCH_PROGRAM = """
+import json, re, signal, sys, time
+pattern, text, limit_s = json.load(sys.stdin.buffer)
+signal.setitimer(signal.ITIMER_PROF, limit_s)
+print(json.dumps([re.search(pattern, text) is not None, time.process_time()]))
+"""
 
 
 class InvalidPattern(ValueError):
     """The text is not a regular expression."""
+
+
+class LargePattern(ValueError):
+    """`regex` would need too much memory for the pattern."""
 
 
 class MatchingTime:
@@ -75,6 +104,23 @@ class MatchingTime:
                 return found
         raise TimeoutError
 
+    def search_in_process(self, pattern: str, text: str) -> bool:
+        """Whether a part of the text matches in `re`. Slow, and only for worker threads.
+
+        Raises TimeoutError, or InvalidPattern."""
+        self.spend(0)
+        command, task = [sys.executable, "-I", "-S", "-c", _SEARCH_PROGRAM], json.dumps([pattern, text, self._left_s])
+        try:
+            ended = subprocess.run(command, input=task.encode(), capture_output=True, timeout=PROCESS_S_MAX)
+        except subprocess.TimeoutExpired:
+            raise TimeoutError from None
+        if ended.returncode > 0:
+            reason = ended.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+            raise InvalidPattern(f"the pattern {pattern!r} is not valid: {reason}")
+        is_found, used_s = (False, self._left_s) if ended.returncode else json.loads(ended.stdout)
+        self.spend(used_s)
+        return bool(is_found)
+
     def spend(self, used_s: float) -> None:
         """Raises TimeoutError if no time is left."""
         self._left_s -= used_s
@@ -90,17 +136,19 @@ class PatternSet:
         self._added_count = 0
 
     def compiled(self, pattern: str) -> Pattern[str]:
-        """Match the result with `MatchingTime.run`. Raises InvalidPattern, or ValueError if it is too large."""
+        """Match the result with `MatchingTime.run`. Raises InvalidPattern or LargePattern."""
         if pattern not in self._compiled:
             self._compiled[pattern] = self._compile(pattern)
         return self._compiled[pattern]
 
     def is_found(self, pattern: str, text: str, matching: MatchingTime) -> bool:
-        """Whether a part of the text matches. Raises like `compiled`, and ValueError if no time is left."""
-        search = self.compiled(pattern).search
+        """Whether a part of the text matches. Raises InvalidPattern, or ValueError if no time is left."""
         matching.allow_for(text)
         try:
-            return matching.run(search, text) is not None
+            with suppress(LargePattern):
+                return matching.run(self.compiled(pattern).search, text) is not None
+            # `re` does not write repetitions out, but only the end of its process can stop it.
+            return matching.search_in_process(pattern, text)
         except TimeoutError:
             advice = "Check the text, or remove repetitions inside of others from the pattern, such as (a+)+"
             raise ValueError(f"the pattern {pattern!r} takes too long. {advice}") from None
@@ -114,7 +162,9 @@ class PatternSet:
         if _VERBOSE.search(text):
             added = max(added, _added_characters(_LAYOUT.sub("", text)))
         if self._added_count + added > ADDED_CHARACTERS_MAX:
-            raise ValueError(f"the pattern {pattern!r} exceeds the limit of {ADDED_CHARACTERS_MAX} repeated characters")
+            raise LargePattern(f"the pattern {pattern!r} repeats more than {ADDED_CHARACTERS_MAX} characters")
+        if not _ASCII.search(text):
+            text = _with_words_of_re(text)
         try:
             compiled = regex.compile(text, cache_pattern=len(text) + added <= CACHED_CHARACTERS_MAX)
         except (regex.error, ValueError, KeyError, RecursionError) as error:  # KeyError: flags that contradict
@@ -134,6 +184,25 @@ def _rewritten(part: re.Match[str]) -> str:
         case "brace":
             return r"\{"
     return part[0]
+
+
+def _with_words_of_re(pattern: str) -> str:
+    def rewritten(token: re.Match[str]) -> str:
+        return _set_with_words_of_re(token[0]) if token[0].startswith("[") else _WORDS.get(token[0], token[0])
+
+    comment = r"\#[^\n]* |" if _VERBOSE.search(pattern) else ""
+    return re.sub(comment + _TOKEN.pattern, rewritten, pattern, flags=_TOKEN.flags)
+
+
+def _set_with_words_of_re(text: str) -> str:
+    escapes = _ESCAPE.findall(text)
+    if r"\W" not in escapes:
+        return _ESCAPE.sub(lambda escape: _WORD if escape[0] == r"\w" else escape[0], text)
+    if r"\w" in escapes:
+        return text  # all characters, or none
+    # Sets cannot be nested. Spaces take the place of \W, because they are a part of it.
+    rest = _ESCAPE.sub(lambda escape: r"\s" if escape[0] == r"\W" else escape[0], text)
+    return f"(?:(?=[{_WORD}]){rest})" if text.startswith("[^") else f"(?>[^{_WORD}]|{rest})"
 
 
 def _added_characters(pattern: str) -> int:

@@ -26,6 +26,7 @@ KAFKAS = (
         ("RULE:^CN=(.*)$/x$1/", "OU=a", None),
         (r"RULE:CN=(.*)\/(.*)/$2\/$1/", "CN=a/b", "b/a"),
         ("RULE:CN=(.*)/$12$2/", "CN=a", "a2$2"),
+        (r"RULE:CN=(\w+).*/$1/", "CN=m²e\u0308x", "m²e"),
     ],
 )
 def test_name_of_a_certificate_is_mapped_to_a_user(rules: str, name: str, user: str | None) -> None:

@@ -212,12 +212,12 @@ def test_pattern_that_takes_too_long_is_refused() -> None:
         json_problems(parse(old), parse(new))
 
 
-def test_pattern_that_would_need_all_memory_is_refused() -> None:
+@pytest.mark.slow
+def test_pattern_with_a_billion_repetitions_is_compared() -> None:
     old = {"type": "object", "properties": {"a": INTEGER}}
-    new = {"type": "object", "patternProperties": {"((a{1000}){1000}){1000}": INTEGER}}
+    new = {"type": "object", "patternProperties": {"a|((b{1000}){1000}){1000}": {"type": "string"}}}
 
-    with pytest.raises(ValueError, match="repeated characters"):
-        json_problems(parse(old), parse(new))
+    assert "TYPE_CHANGED" in dict(json_problems(parse(old), parse(new)))
 
 
 @pytest.mark.usefixtures("little_memory")
