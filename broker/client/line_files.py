@@ -34,6 +34,8 @@ from millstream.broker.client.producer import InvalidRecord
 from millstream.broker.text import count_text, marked_encoding
 
 CHUNK_BYTES = 256 * 1024
+# The most lines of a file in memory that are checked at once. However short a line is, it then needs about 150 bytes.
+BLOCK_LINES_MAX = 8192
 # Lines up to this length are always accepted. Only for a longer one does `read_lines` ask for the real limit.
 USUAL_LINE_BYTES_MAX = 1024 * 1024
 LINE_BYTES_MAX = 1 << 30
@@ -158,8 +160,17 @@ def read_numbered_lines(file: str, checks: LineChecks | None, bytes_max: int) ->
 
 def numbered_lines_of(content: bytes, file: str, checks: LineChecks | None) -> Iterator[tuple[int, bytes]]:
     """`read_numbered_lines` for a file whose content is in memory."""
-    blocks = (content[start : start + CHUNK_BYTES] for start in range(0, len(content), CHUNK_BYTES))
-    return _numbered(_lines_of(blocks, file, checks, LineLimit))
+    return _numbered(_lines_of(_blocks_of(content), file, checks, LineLimit))
+
+
+def _blocks_of(content: bytes) -> Iterator[bytes]:
+    start = 0
+    while start < len(content):
+        size = CHUNK_BYTES
+        while content.count(b"\n", start, start + size) > BLOCK_LINES_MAX:
+            size //= 2
+        yield content[start : start + size]
+        start += size
 
 
 def _numbered(chunks: Iterator[Chunk]) -> Iterator[tuple[int, bytes]]:
@@ -394,7 +405,7 @@ def _json_lines(lines: list[bytes]) -> int:
         return 0
     text = b"\n".join(lines).decode(errors="replace").strip()
     try:
-        return text.count("\n", 0, json.JSONDecoder().raw_decode(text)[1]) + 1
+        return text.count("\n", 0, json.JSONDecoder(object_pairs_hook=len).raw_decode(text)[1]) + 1
     except json.JSONDecodeError as error:
         # The value may end in the next chunk, or have comments or a comma too many.
         is_indented = re.match(r"[\[{]+\s*\n[ \t]", text) is not None

@@ -71,7 +71,8 @@ class Producer:
     """Collects records in batches. `flush` sends them and waits for the acknowledgements.
 
     With `compresses_too_large`, a record that the topic refuses for its size is sent again with compression.
-    `warn` gets a sentence about the first record that is older than the topic's retention."""
+    `warn` gets a sentence about the first record that is older than the topic's retention.
+    `collected_count_max` limits the memory for small records. It does not change their partitions."""
 
     def __init__(
         self,
@@ -83,6 +84,7 @@ class Producer:
         partition: int | None = None,
         compresses_too_large: bool = False,
         warn: Callable[[str], None] | None = None,
+        collected_count_max: int | None = None,
     ) -> None:
         self._warn, self._retention = warn, RetentionCheck(client, topic)
         self._client = client
@@ -101,6 +103,7 @@ class Producer:
         self._sticky_partition = 0
         self._collected: dict[int, list[_Collected]] = {}
         self._collected_bytes = 0
+        self._collected_count, self._collected_count_max = 0, collected_count_max
         # A limit changes only with a response for its partition, because a retry must send the same batch.
         self._batch_limits: dict[int, _BatchLimit] = {}
         self._refused: dict[int, str] = {}
@@ -145,15 +148,17 @@ class Producer:
         size = len(key or b"") + len(value or b"")
         self.value_bytes += size
         self._collected_bytes += size + RECORD_OVERHEAD_BYTES
+        self._collected_count += 1
         if self._collected_bytes >= BATCH_BYTES:
             self.flush()
+        elif self._collected_count == self._collected_count_max:
+            self._send_collected()
 
     def flush(self) -> None:
         """Send the collected records. Raises RecordsRefused, or KafkaError if a broker refuses whole batches."""
-        if not self._collected:
+        if not self._collected_bytes:
             return
-        while self._collected:
-            self._client.retry(self._send)
+        self._send_collected()
         self._collected_bytes = 0
         # Sticky partitioning: records without a key go to one partition until the batch is sent, then to the next.
         self._sticky_partition += 1
@@ -220,6 +225,11 @@ class Producer:
             producer_epoch=self._producer_epoch,
             base_sequence=self._sequences.get(partition, 0) if self._producer_id >= 0 else -1,
         )
+
+    def _send_collected(self) -> None:
+        while self._collected:
+            self._client.retry(self._send)
+        self._collected_count = 0
 
     def _send(self) -> None:
         """Send one batch to each partition. Raises KafkaError if one of them is refused as a whole."""

@@ -46,6 +46,7 @@ SENDERS_MAX = 2
 # admin port's limit for a request body (`MESSAGE_BYTES_MAX`).
 FILE_BYTES_MAX = 1_000_000
 PARTITIONS_MAX = 2**31
+# The most lines or records that exist as objects at once.
 ITEMS_PER_PART = 1000
 FORMATS = {
     "": "A value, or a downloaded message",
@@ -118,7 +119,7 @@ class LineSender:
     def _send(self, client: Client, topic: TopicImage, records: Records, warn: Warn) -> None:
         written_count, refused = 0, {}
         try:
-            producer = Producer(client, topic.name, warn=warn)
+            producer = Producer(client, topic.name, warn=warn, collected_count_max=ITEMS_PER_PART)
             try:
                 refused = _write(producer, records)
             finally:

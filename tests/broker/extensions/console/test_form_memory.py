@@ -5,6 +5,7 @@ from urllib.parse import urlencode
 
 import pytest
 
+from millstream.broker.client.line_files import LineChecks, numbered_lines_of
 from millstream.broker.extensions.console.console import _form
 from millstream.broker.extensions.console.messages.line_sending import _records
 from millstream.broker.extensions.schemas.values.record_lines import NO_SCHEMAS
@@ -38,3 +39,14 @@ def test_short_lines_are_not_kept_as_objects():
 
     assert [(number, value) for number, _, value, *_ in records] == [(each + 1, b"7") for each in range(30_000)]
     assert peak_bytes < 30 * len(text)
+
+
+@pytest.mark.exhaustive
+def test_short_lines_are_checked_in_small_blocks():
+    text = b"ab\n" * 90_000
+    checks = LineChecks("", print)
+
+    count, peak_bytes = with_peak_bytes(lambda: sum(1 for _ in numbered_lines_of(text, "lines.txt", checks)))
+
+    assert count == 90_000
+    assert peak_bytes < 10 * len(text)
