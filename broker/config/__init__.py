@@ -13,7 +13,7 @@ Read `definition.py` first, then `broker_config.py` and `topic_configs.py`. CONT
 
 from millstream.broker.config.broker_config import BROKER_DEFINITIONS, MIN_ISR, BrokerConfig
 from millstream.broker.config.cluster_settings import parse_voters
-from millstream.broker.config.definition import ConfigError, Definition, UpdateMode
+from millstream.broker.config.definition import ConfigError, ConfigErrors, Definition, UpdateMode
 from millstream.broker.config.describe import (
     DescribedConfig,
     Synonym,
@@ -44,6 +44,7 @@ __all__ = [
     "TOPIC_DEFINITIONS",
     "BrokerConfig",
     "ConfigError",
+    "ConfigErrors",
     "Definition",
     "DescribedConfig",
     "DynamicConfig",

@@ -17,6 +17,7 @@ from millstream.broker.config.cluster_settings import ClusterSettings, Replicati
 from millstream.broker.config.controller_listeners import secured_as_first
 from millstream.broker.config.definition import (
     ConfigError,
+    ConfigErrors,
     Definition,
     UpdateMode,
     Value,
@@ -92,7 +93,7 @@ Layers = Mapping[ConfigSource, Mapping[str, str]]
 
 MIN_ISR = "min.insync.replicas"
 # Prefixes of keys that are meant for other programs. They are ignored, even if they resemble a setting.
-OF_OTHERS = ("confluent.", "schema.registry.url")
+OF_OTHERS = ("confluent.", "kafka.rest.", "schema.registry.url")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -136,7 +137,7 @@ class BrokerConfig(
         Raises ConfigError for an unknown key, or an invalid or unsupported value.
         """
         if unknown := unknown_settings(properties):
-            raise joined(unknown)
+            raise ConfigErrors(unknown)
         static, kafka_only, of_others = {}, {}, []
         ignorable = UNSUPPORTED.keys() & map(str.strip, properties.get(IGNORE_UNSUPPORTED, "").split(","))
         ignored = [key for key in properties if without_listener(key) in ignorable]
@@ -265,11 +266,6 @@ def unknown_settings(keys: Iterable[str]) -> list[ConfigError]:
     """An error for each key that is neither a setting nor meant for another program."""
     unknown = [key for key in keys if not is_setting(key) and not key.startswith(OF_OTHERS)]
     return [unknown_name(key, [*BROKER_DEFINITIONS, *kafka_only_names()], "broker setting") for key in unknown]
-
-
-def joined(errors: Sequence[ConfigError]) -> ConfigError:
-    """One error with a line for each of `errors`."""
-    return ConfigError("\n".join(map(str, errors)), key=errors[0].key)
 
 
 def _assemble(static: Mapping[str, str], inert: Mapping[str, str], warnings: list[str]) -> BrokerConfig:

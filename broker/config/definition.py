@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import dataclasses
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any
@@ -37,6 +37,14 @@ class ConfigError(Exception):
     def __init__(self, sentence: str, *, key: str | None) -> None:
         super().__init__(sentence)
         self.key = key
+
+
+class ConfigErrors(ConfigError):
+    """Several invalid settings. The message has a line for each of `errors`."""
+
+    def __init__(self, errors: Sequence[ConfigError]) -> None:
+        super().__init__("\n".join(map(str, errors)), key=errors[0].key)
+        self.errors = errors
 
 
 class UpdateMode(Enum):

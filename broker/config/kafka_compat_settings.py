@@ -27,6 +27,7 @@ DIRECTORY_RATE = "replica.alter.log.dirs.io.max.bytes.per.second"
 
 MEANINGLESS_PREFIXES = (
     "zookeeper.",
+    "password.encoder.",
     "controller.performance.",
     "internal.metadata.",
     "remote.log.manager.task.retry.",

@@ -16,10 +16,9 @@ from millstream.broker.config.broker_config import (
     OF_OTHERS,
     BrokerConfig,
     is_setting,
-    joined,
     unknown_settings,
 )
-from millstream.broker.config.definition import ConfigError, nearest_name
+from millstream.broker.config.definition import ConfigError, ConfigErrors, nearest_name
 from millstream.broker.config.kafka_compat_settings import kafka_only_names
 from millstream.broker.config.listeners import on_every_interface, with_port
 from millstream.broker.config.properties import read_properties_file, unescape_variable
@@ -75,7 +74,7 @@ class GivenSettings:
     def to_config(self, port: int | None = None) -> BrokerConfig:
         """Validate the settings. `port` and the errors are those of `load_config`."""
         if unknown := unknown_settings(self.values):
-            raise joined([_with_source(error, self.sources) for error in unknown])
+            raise ConfigErrors([_with_source(error, self.sources) for error in unknown])
         values = dict(self.values)
         if port is not None:
             listeners = values.get("listeners") or BROKER_DEFINITIONS["listeners"].default or ""
@@ -158,7 +157,7 @@ def variables_by_key(environ: Mapping[str, str]) -> tuple[dict[str, str], list[s
     counts as not set, because compose files pass on variables without a value.
     """
     variables: dict[str, str] = {}
-    ignored = []
+    ignored, typos = [], []
     for variable in sorted(environ, key=lambda name: (name.startswith(_BITNAMI_PREFIX), name)):
         if not variable.startswith(_PREFIX):
             continue
@@ -168,9 +167,11 @@ def variables_by_key(environ: Mapping[str, str]) -> tuple[dict[str, str], list[s
         if is_setting(key):
             variables[key] = variable
         elif intended := _intended_key(variable):
-            raise ConfigError(_describe_typo(variable, intended), key=key)
+            typos.append(ConfigError(_describe_typo(variable, intended), key=key))
         else:
             ignored.append(variable)
+    if typos:
+        raise ConfigErrors(typos)
     return variables, ignored
 
 

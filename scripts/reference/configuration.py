@@ -126,9 +126,9 @@ Settings have Kafka's names. There are four places to set them. If a setting app
 4. a running broker, for dynamic settings: `millstream configs alter broker --set log.retention.ms=3600000`
 
 The broker does not start with an unknown setting or a bad value. The error names the closest known setting, or the
-values that are allowed. `confluent.*` settings are ignored with a warning, and so are environment variables that begin
-with `KAFKA_` but resemble no setting. Kubernetes creates such variables for a service named kafka. The Docker image
-also ignores [most misspelled variables](../guides/docker.md#settings).
+values that are allowed. Confluent's `confluent.*` and `kafka.rest.*` are ignored with a warning, and so are environment
+variables that begin with `KAFKA_` but resemble no setting. Kubernetes creates such variables for a service named kafka.
+The Docker image also ignores [most misspelled variables](../guides/docker.md#settings).
 
 Compose files for Kafka's images work here. If `KAFKA_ADVERTISED_LISTENERS` is set and `KAFKA_LISTENERS` is not, the
 broker listens on the advertised ports on all interfaces, as these images do.

@@ -11,7 +11,7 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.config import ConfigError
+from millstream.broker.config import ConfigError, ConfigErrors
 from millstream.broker.tools.cli.output import accept_any_text, os_error_text, say
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError
 from millstream.wal import StorageError
@@ -34,6 +34,10 @@ def exit_code_of(command: Callable[[], None]) -> int:
         command()
     except SystemExit as error:
         return error.code if isinstance(error.code, int) else SUCCESS
+    except ConfigErrors as several:
+        for each in several.errors:
+            _print_error(str(each), USAGE_ERROR)
+        return USAGE_ERROR
     except (ConfigError, InvalidArgument) as error:
         return _print_error(str(error), USAGE_ERROR)
     except (ClientError, StorageError) as error:

@@ -10,6 +10,7 @@ import pytest
 from millstream.broker.config import BROKER_DEFINITIONS, ConfigError, load_config
 from millstream.broker.config.startup_sources import key_of_variable, variable_of_key
 from millstream.broker.config.text_files import FILE_BYTES_MAX
+from millstream.broker.tools.cli.app import exit_code_of
 
 SASL = ["sasl.enabled.mechanisms=SCRAM-SHA-256"]
 
@@ -226,3 +227,23 @@ def test_error_names_all_unknown_settings_with_their_sources(tmp_path: Path) -> 
         f"the configuration file {file}: num.partition is not a broker setting; did you mean num.partitions?",
         "qqqqqqqq is not a broker setting",
     ]
+
+
+def test_settings_of_confluents_rest_api_and_cluster_links_are_ignored() -> None:
+    config = load_config(settings=["kafka.rest.enable=false", "password.encoder.secret=hidden"])
+
+    said = " ".join(config.warnings)
+    assert "kafka.rest.enable" in said
+    assert "password.encoder.secret" in said
+    assert "hidden" not in said
+
+
+def test_command_prints_a_line_for_each_misspelled_variable(capsys: pytest.CaptureFixture[str]) -> None:
+    def load() -> None:
+        load_config(environ={"KAFKA_NUM_PARTITONS": "3", "KAFKA_LOG_RETENTION_HOUR": "1"})
+
+    assert exit_code_of(load) == 2
+
+    first, second = capsys.readouterr().err.splitlines()
+    assert "KAFKA_LOG_RETENTION_HOUR " in first
+    assert "KAFKA_NUM_PARTITONS " in second
