@@ -40,7 +40,7 @@ PROCESS_S_MAX = 60.0
 # What `regex` lacks or misreads. It would take the braces in /users/{i} for a request to match approximately.
 _FOREIGN = re.compile(
     r"""\\c(?P<control>[A-Za-z]) | \\[ux]\{(?P<code>[0-9a-fA-F]{1,6})\} | \\k<(?P<group>\w+)>
-      | \\[pPN]\{[^{}]*\} | \\. | (?P<brace>\{)(?![0-9]+\}|[0-9]*,[0-9]*\})""",
+      | (?P<punctuation>\\[pP])\{Punct\} | \\[pPN]\{[^{}]*\} | \\. | (?P<brace>\{)(?![0-9]+\}|[0-9]*,[0-9]*\})""",
     re.VERBOSE | re.DOTALL,
 )
 _TOKEN = re.compile(
@@ -181,6 +181,8 @@ def _rewritten(part: re.Match[str]) -> str:
             return rf"\U{int(part['code'], 16):08x}"
         case "group":
             return f"(?P={part['group']})"
+        case "punctuation":
+            return f"{part['punctuation']}{{Posix_Punct}}"  # Java's class includes symbols such as $ and +
         case "brace":
             return r"\{"
     return part[0]

@@ -29,8 +29,9 @@ def is_found(pattern, text):
         (IPV6, "1:2:3::4:5:6:7", "1:2"),
         (r"^.{1,1000000}$", "a", ""),
         (r"^a{5000}$", "a" * 5000, "a"),
+        (r"^[\p{Alnum}\p{Punct}]+$", "a1$+.", "a b"),
     ],
-    ids=range(10),
+    ids=range(11),
 )
 def test_ordinary_pattern_is_understood(pattern, right, wrong):
     assert (is_found(pattern, right), is_found(pattern, wrong)) == (True, False)
