@@ -59,7 +59,12 @@ Existing = Annotated[
     ),
 ]
 FromTime = Annotated[
-    str | None, typer.Option("--from-time", metavar="TIME", help="Begin with the first record at or after this time.")
+    str | None,
+    typer.Option(
+        "--from-time",
+        metavar="TIME",
+        help="Begin with the first record at or after this time, such as -5m. Batches are copied whole.",
+    ),
 ]
 Records = Annotated[
     int | None,
