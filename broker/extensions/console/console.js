@@ -6,14 +6,14 @@ const plain = (address) => Object.assign(new URL(address, location), { username:
 
 // Pages have UTC. Each time gets the name of its zone, which changes with daylight saving time.
 const zoneNames = new Intl.DateTimeFormat("en", { timeZoneName: "short" });
+const zoneName = (date) => zoneNames.formatToParts(date).find((part) => part.type === "timeZoneName").value;
 const localText = (date) =>
   new Date(date - date.getTimezoneOffset() * 60_000).toISOString().replace("T", " ").replace("Z", "");
 const withLocalTimes = (root) => {
   for (const each of root.querySelectorAll("time:not([title])")) {
     const date = new Date(each.dateTime);
-    const zone = zoneNames.formatToParts(date).find((part) => part.type === "timeZoneName").value;
     each.title = each.textContent;
-    each.textContent = `${localText(date)} ${zone}`;
+    each.textContent = `${localText(date)} ${zoneName(date)}`;
   }
   return root;
 };
@@ -24,9 +24,18 @@ const offsetText = (date) => {
   const minutes = date.getTimezoneOffset();
   return (minutes > 0 ? "-" : "+") + new Date(Math.abs(minutes) * 60_000).toISOString().slice(11, 16);
 };
+// A time that is copied from a page ends with the name of its zone, which the node cannot read.
+const withOffsetForName = (text) => {
+  const [, day, time, name] = /^(\d{4}-\d\d-\d\d) ([\d:.]+) ([A-Z]\S*)$/.exec(text) ?? [];
+  const first = new Date(`${day}T${time}`);
+  if (Number.isNaN(first.getTime())) return text;
+  // When daylight saving time ends, an hour occurs twice, with two names.
+  const date = [first, new Date(first.getTime() + 3_600_000)].find((each) => zoneName(each) === name);
+  return date ? `${day} ${time}${offsetText(date)}` : text;
+};
 const withZone = (text) => {
   const found = /^(\d{4})-?(\d\d)-?(\d\d)(?:[Tt_ ](\d\d)(?::?(\d\d)(?::?\d\d(?:[.,]\d+)?)?)?)?$/.exec(text);
-  if (!found) return text;
+  if (!found) return withOffsetForName(text);
   const [, year, month, day, hour, minute] = found;
   return `${text}${hour ? "" : " 00:00"}${offsetText(new Date(year, month - 1, day, hour ?? 0, minute ?? 0))}`;
 };

@@ -167,6 +167,9 @@ const tasks = {
   async "read from a time"() {
     const label = "From time (America/New_York)";
     const times = { "2026-01-01T00:00:01": "2026-01-01 00:00:01-05:00", "2025-07-01": "2025-07-01 00:00:00-04:00", "-5m": "-5m" };
+    // Times that are copied from the list. This hour occurred twice.
+    times["2025-11-02 01:30:00.250 EDT"] = "2025-11-02 01:30:00.250-04:00";
+    times["2025-11-02 01:30:00.250 EST"] = "2025-11-02 01:30:00.250-05:00";
     for (const [typed, shown] of Object.entries(times)) {
       await open("orders");
       await chooseOptions({ [label]: typed });
