@@ -43,7 +43,7 @@ def topic_query(parameters: Parameters) -> TopicQuery:
 
 
 def message_query(parameters: Parameters) -> MessageQuery:
-    key_type = _number_type(parameters, "key_type")
+    key_type, value_type = _number_type(parameters, "key_type"), _number_type(parameters, "value_type")
     return MessageQuery(
         partition=whole_number(parameters, "partition"),
         offset=whole_number(parameters, "offset"),
@@ -52,22 +52,23 @@ def message_query(parameters: Parameters) -> MessageQuery:
         before=_positions(parameters, "before"),
         count=min(max(whole_number(parameters, "count") or 25, 1), MESSAGES_MAX),
         format=Format(_one_of(parameters, "as", list(CHOICES))),
-        condition=_condition(parameters, key_type),
+        condition=_condition(parameters, key_type, value_type),
         is_committed_only=is_true(parameters, "committed"),
         key_type=key_type,
-        value_type=_number_type(parameters, "value_type"),
+        value_type=value_type,
         fields=_field_paths(parameters),
     )
 
 
-def _condition(parameters: Parameters, key_type: NumberType | None) -> Condition | None:
+def _condition(parameters: Parameters, key_type: NumberType | None, value_type: NumberType | None) -> Condition | None:
     text, place = parameters.get("find"), Place(_one_of(parameters, "find_in", list(Place)))
     if not text:
         return None
     try:
-        return Condition(text, place, ExactKey(text, key_type) if place is Place.EXACT_KEY else None)
+        key = ExactKey(text, key_type) if place is Place.EXACT_KEY else None
     except ValueError as error:
         raise HttpError(HTTPStatus.BAD_REQUEST, f"the key to find {error}") from None
+    return Condition(text, place, key, key_type, value_type)
 
 
 def _number_type(parameters: Parameters, name: str) -> NumberType | None:

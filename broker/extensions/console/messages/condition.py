@@ -8,7 +8,8 @@
 | field | its value has this field with this value: `customer.id=42`, `items[0].name=pen` |
 
 Text and regular expressions match the bytes as they are, and also without the escapes of JSON. With `anywhere`, a text
-that is a comparison of fields also finds what it would find with `field`.
+that is a comparison of fields also finds what it would find with `field`. A key or value that is shown as a
+number is searched as that number's text.
 
 Fields can also be compared with `!=`, `<`, `<=`, `>`, `>=`, and `~` for a regular expression. A field alone only has to
 exist. `items[].name` is that of any element. With `&&` between them, all comparisons must be true:
@@ -29,6 +30,7 @@ from typing import Any
 import msgspec
 
 from millstream.broker.client.exact_json import read_exactly
+from millstream.broker.client.number_types import NumberType
 from millstream.broker.extensions.console.messages.expressions import Expression
 from millstream.broker.extensions.console.messages.field_paths import Step, parse_path, values_at
 from millstream.broker.extensions.console.messages.json_escapes import readings
@@ -63,6 +65,8 @@ class Condition:
     text: str
     place: Place = Place.ANYWHERE
     key: ExactKey | None = None
+    key_type: NumberType | None = None
+    value_type: NumberType | None = None
 
     @property
     def sides_with_schema(self) -> tuple[Side, ...]:
@@ -89,14 +93,24 @@ class Condition:
             return self._by_fields(schemas)
         if self.place is Place.REGEX:
             expression = Expression(self.text)
-            return _with_part(_anywhere, lambda part: expression.is_in(part.decode("utf-8", "replace")))
+            return _with_part(self._parts, lambda part: expression.is_in(part.decode("utf-8", "replace")))
         wanted = self.text.encode("utf-8", "surrogateescape").lower()
-        by_text = _with_part(_PARTS[self.place], lambda part: wanted in part.lower())
+        by_text = _with_part(self._parts, lambda part: wanted in part.lower())
         if self.compares_fields:
             # If what follows a `~` is no regular expression, the text was not meant as a comparison.
             with suppress(KafkaError):
                 return _either(by_text, self._by_fields(schemas))
         return by_text
+
+    def _parts(self, record: Record) -> Iterator[bytes | None]:
+        """The parts of a record in which a text or a regular expression is searched."""
+        is_anywhere = self.place in (Place.ANYWHERE, Place.REGEX)
+        if is_anywhere or self.place is Place.VALUE:
+            yield _as_shown(record.value, self.value_type)
+        if is_anywhere or self.place is Place.KEY:
+            yield _as_shown(record.key, self.key_type)
+        if is_anywhere or self.place is Place.HEADERS:
+            yield from _headers(record)
 
     def _by_fields(self, schemas: Schemas) -> Selector:
         comparisons = [_Comparison.parse(part) for part in self.text.split("&&")]
@@ -127,18 +141,9 @@ def _headers(record: Record) -> Iterator[bytes | None]:
         yield value
 
 
-def _anywhere(record: Record) -> Iterator[bytes | None]:
-    yield record.value
-    yield record.key
-    yield from _headers(record)
-
-
-_PARTS: dict[Place, Callable[[Record], Iterable[bytes | None]]] = {
-    Place.ANYWHERE: _anywhere,
-    Place.KEY: lambda record: (record.key,),
-    Place.VALUE: lambda record: (record.value,),
-    Place.HEADERS: _headers,
-}
+def _as_shown(data: bytes | None, number_type: NumberType | None) -> bytes | None:
+    number = None if data is None or number_type is None else number_type.read(data)
+    return data if number is None else number.encode()
 
 
 def _with_fields(records: Iterable[Record], wanted: list[_Comparison], schemas: Schemas) -> list[Record]:

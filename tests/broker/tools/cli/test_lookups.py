@@ -187,6 +187,18 @@ def test_console_shows_and_finds_numbers_only_with_a_chosen_type(counts, console
     assert console.refusal("/topics/counts?find=x&find_in=exact_key&key_type=int32")[0] == 400
 
 
+@pytest.mark.parametrize("place", ["anywhere", "value", "regex"])
+def test_console_finds_a_value_by_the_number_that_it_shows(place, counts, console):
+    search = {"find": str(2**63 - 1), "find_in": place}
+
+    assert values(console, "counts", **search, value_type="int64") == [str(2**63 - 1)]
+    assert values(console, "counts", **search) == []
+
+
+def test_console_searches_number_keys_and_keys_of_another_size_as_shown(counts, console):
+    assert len(messages(console, "counts", find="42", find_in="key", key_type="int32")) == 2
+
+
 @pytest.mark.parametrize("options", ["-s <i", "-s key=ii", "--key-type int32 --key 2147483648", "-s d --key x"])
 def test_number_that_cannot_be_meant_is_refused(options, command):
     command(f"consume counts {options}", code=2)
