@@ -194,7 +194,7 @@ class Definition:
         shown = "(hidden)" if self.sensitive else text
         reason = f"{self.name}={shown} is not valid: it must be {self.valid_values()}"
         if self.type in _TYPE_RANGES:
-            from millstream.broker.config.amounts import plain_number  # not needed for a normal start
+            from millstream.broker.amounts import plain_number  # not needed for a normal start
 
             number = plain_number(text, self.unit)
             low, high = self.range()

@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import TypeVar
 
+from millstream.broker.amounts import relative_time_ms
 from millstream.broker.client.number_types import NumberType
-from millstream.broker.config.amounts import relative_time_ms
 from millstream.broker.extensions.console.cluster.cluster_views import SORT_KEYS, TopicQuery
 from millstream.broker.extensions.console.messages.chosen_fields import FIELDS_MAX
 from millstream.broker.extensions.console.messages.condition import Condition, Place

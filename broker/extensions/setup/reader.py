@@ -10,10 +10,10 @@ from dataclasses import replace
 from graphlib import CycleError, TopologicalSorter
 from itertools import product
 
+from millstream.broker.amounts import plain_duration
 from millstream.broker.client.acls import CONSUMER_OPERATIONS, PRODUCER_OPERATIONS, acls_for
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
 from millstream.broker.client.registry import LEVELS, SCHEMA_TYPES, type_of_file
-from millstream.broker.config.amounts import plain_duration
 from millstream.broker.config.text_files import TextFileError, read_text_file
 from millstream.broker.extensions.acl_mistakes import WorkingAcls
 from millstream.broker.extensions.schemas.values.record_lines import InputFormat

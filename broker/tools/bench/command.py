@@ -22,6 +22,7 @@ from typing import Any
 
 from rich.console import Console
 
+from millstream.broker.amounts import plain_duration
 from millstream.broker.client.client import Client, parse_addresses
 from millstream.broker.client.errors import ClientError
 from millstream.broker.text import plain_text
@@ -109,7 +110,7 @@ def _settings(items: list[str]) -> dict[str, str]:
         key, separator, value = item.partition("=")
         if not separator:
             raise BenchError(f"--topic-config {item}: the value must have the form KEY=VALUE")
-        found[key] = value
+        found[key] = plain_duration(key, value)
     return found
 
 

@@ -18,9 +18,9 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING, NoReturn
 
+from millstream.broker.amounts import plain_duration
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import BrokerConfig, load_config
-from millstream.broker.config.amounts import plain_duration
 from millstream.broker.config.definition import LONG_MAX
 from millstream.broker.config.node_settings import BETWEEN_PROCESSES, PROCESSES_DIRECTORY, SETUP_FILE
 from millstream.broker.hosts import host_and_port, is_loopback

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import TypeVar
 
-from millstream.broker.config.amounts import plain_duration
+from millstream.broker.amounts import plain_duration
 from millstream.broker.extensions.console.cluster.cluster_views import SettingView
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.rendering.html import Html, element

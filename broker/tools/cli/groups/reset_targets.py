@@ -11,10 +11,10 @@ from typing import Annotated
 
 import typer
 
+from millstream.broker.amounts import duration_ms
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, first_offsets, offsets_at, within_range
-from millstream.broker.config.amounts import duration_ms
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import parse_time_ms
 from millstream.broker.tools.cli.output import partition_names, say

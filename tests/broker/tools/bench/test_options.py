@@ -60,12 +60,14 @@ def test_command_line_arguments_are_converted() -> None:
     arguments = {name: parameter.default for name, parameter in inspect.signature(bench).parameters.items()}
     for field in dataclasses.fields(Outputs):
         del arguments[field.name]
-    arguments.update(duration="2m", warmup_duration="0s", acks="all", topic_config=["retention.ms=1000"])
+    arguments.update(
+        duration="2m", warmup_duration="0s", acks="all", topic_config=["retention.ms=1000", "segment.ms=7d"]
+    )
 
     options = read_options(arguments)
 
     assert (options.duration_s, options.warmup_s, options.acks) == (120.0, 0.0, -1)
-    assert options.topic_configs == {"retention.ms": "1000"}
+    assert options.topic_configs == {"retention.ms": "1000", "segment.ms": "604800000"}
 
 
 @pytest.mark.parametrize(
