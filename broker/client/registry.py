@@ -93,7 +93,7 @@ class _Node:
 
     def ask(self, method: str, path: str, body: Any) -> Any:
         status, content = self._send(method, path, body)
-        found = read_answer(status, content, self.address, method, path)
+        found = read_answer(status, content, self.address, method, path, has_login="Authorization" in self._headers)
         # An unknown path has the plain code 404. Either the registry lacks this feature, or its address is wrong.
         is_unknown_path = found is None and json.loads(content).get("error_code", status) == status
         if is_unknown_path and self._send("GET", _PATH_OF_ALL_REGISTRIES, None)[0] == status:
@@ -116,7 +116,9 @@ class _Node:
         return response.status, content
 
 
-def read_answer(status: int, content: bytes, address: str, method: str = "GET", path: str = "") -> Any:
+def read_answer(
+    status: int, content: bytes, address: str, method: str = "GET", path: str = "", *, has_login: bool = False
+) -> Any:
     """The JSON of an answer, or None if the registry does not have what was asked for. Raises RegistryRefused."""
     try:
         found = json.loads(content)
@@ -135,7 +137,11 @@ def read_answer(status: int, content: bytes, address: str, method: str = "GET", 
         reason, code = found.get("message", ""), found.get("error_code", status)
     advice = ""
     if status == HTTPStatus.UNAUTHORIZED:
-        advice = ". Give it a login: http://USER:PASSWORD@HOST:8081"
+        advice = (
+            ". Check the user name and the password"
+            if has_login
+            else ". Give it a login: http://USER:PASSWORD@HOST:8081"
+        )
     raise RegistryRefused(
         f"the schema registry at {address} answered with status {status}{f': {reason}' if reason else ''}{advice}", code
     )

@@ -92,6 +92,12 @@ def test_users_may_read_and_change_what_acls_allow(url: str) -> None:
     assert run(["schemas", "delete", "a", *as_reader]) == run(["schemas", "list", "--schema-registry", url]) == 1
 
 
+def test_command_asks_for_a_login_only_if_it_has_none(url: str, capfd: pytest.CaptureFixture[str]) -> None:
+    for login, advice in (("", "Give it a login"), ("reader:wrong@", "Check the user name and the password")):
+        assert run(["schemas", "list", "--schema-registry", url.replace("//", f"//{login}")]) == 1
+        assert advice in capfd.readouterr().err
+
+
 @pytest.mark.own_network
 def test_clients_on_other_machines_use_tls_with_the_certificate_of_the_listener(tmp_path: Path) -> None:
     broker = SecureBroker(tmp_path)
