@@ -83,7 +83,7 @@ def list_subjects(
     \b
     Examples:
       millstream schemas list
-      millstream schemas list --schema-registry https://alice:PASSWORD@registry:8081
+      millstream schemas list --schema-registry https://registry:8081
     """
     subjects = sorted(_registry(client, schema_registry).get("/subjects") or ())
     if names and not as_json:
