@@ -9,6 +9,7 @@ refuses is compiled again with the forms of RE2/J rewritten, such as \\Q…\\E.
 
 from __future__ import annotations
 
+import math
 import re
 import sys
 import time
@@ -59,11 +60,13 @@ def name_matcher(pattern: str) -> Callable[[str], bool]:
     if one match takes too long, or a series of them. Pauses between the calls earn time back, because mirrors keep the
     function for all their requests."""
     expression = compile_pattern(pattern)
-    left_s, ended_s = WORKER_S_MAX, time.monotonic()
+    left_s, ended_s = WORKER_S_MAX, -math.inf
 
     def matches(name: str) -> bool:
         nonlocal left_s, ended_s
-        left_s = min(left_s + USUAL_S + time.monotonic() - ended_s, WORKER_S_MAX)
+        with suppress(TimeoutError):  # a usual match does not count, and reads no clock
+            return expression.fullmatch(name, timeout=USUAL_S) is not None
+        left_s = min(left_s + time.monotonic() - ended_s, WORKER_S_MAX)
         began_s = time.thread_time()
         try:
             if left_s > 0:
