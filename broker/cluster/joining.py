@@ -177,10 +177,8 @@ class QuorumJoiner:
             self._missing_vote.expect()
         if is_voter and not self._has_logged_new_directory:
             self._has_logged_new_directory = True
-            logger.warning(
-                "this node was a voter with another data directory: it is a learner now, and becomes a voter again "
-                "when it has caught up"
-            )
+            until = "it has caught up" if self._is_configured_voter else f"`millstream quorum add {self._node_id}`"
+            logger.warning("this node was a voter with another data directory: it is a learner now, until %s", until)
         return True
 
     @property

@@ -4,7 +4,8 @@ A node that is not a voter is a learner: it receives the log, but its acknowledg
 caught up can become a voter, and a voter can become a learner. One voter changes at a time.
 
 A voter with a new disk has lost its votes, so it must not vote. As soon as the other voters have a majority without it,
-it becomes a learner. It becomes a voter again when it has caught up. In Kafka an operator does both steps.
+it becomes a learner. If `controller.quorum.voters` names it, it becomes a voter again when it has caught up. In Kafka
+an operator does both steps.
 """
 
 from __future__ import annotations
@@ -171,9 +172,7 @@ class VoterManager:
         elif known != directory_id:
             self._require_majority_without(node_id)
             logger.warning(
-                "voter %d came back with another data directory, without its former votes: it is a learner until it "
-                "has caught up",
-                node_id,
+                "voter %d came back with another data directory, without its former votes: it is a learner now", node_id
             )
             await self._replace(node_id, directory_id)
 

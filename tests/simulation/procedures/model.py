@@ -187,6 +187,8 @@ class Model:
         before = list(map(self.site.set_aside, self.site.nodes))
         self._start()
         _require(list(map(self.site.set_aside, self.site.nodes)) == before, "its own records were set aside")
+        # The backup may not know the present data directory of a voter. Health then names this command.
+        self._add_voters(*[node for node in self.site.nodes if node.node_id not in node.quorum.configuration.voters])
 
     def copy_metadata(self):
         """Only one node still has the metadata."""

@@ -78,7 +78,7 @@ class Site:
             if not node.is_running:
                 node.start()
         self.until("the nodes have started", lambda: all(each.has_joined or each.failure for each in nodes))
-        assert not [each.failure for each in nodes if each.failure]
+        assert not (failures := [each.failure for each in nodes if each.failure]), failures
 
     def kill(self, *nodes):
         for node in nodes:
