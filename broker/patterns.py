@@ -64,9 +64,10 @@ def name_matcher(pattern: str) -> Callable[[str], bool]:
 
     def matches(name: str) -> bool:
         nonlocal left_s, ended_s
-        with suppress(TimeoutError):  # a usual match does not count, and reads no clock
-            return expression.fullmatch(name, timeout=USUAL_S) is not None
-        left_s = min(left_s + time.monotonic() - ended_s, WORKER_S_MAX)
+        if ended_s == -math.inf:  # the clocks are read only from the first slow match on
+            with suppress(TimeoutError):
+                return expression.fullmatch(name, timeout=USUAL_S) is not None
+        left_s = min(left_s + USUAL_S + time.monotonic() - ended_s, WORKER_S_MAX)
         began_s = time.thread_time()
         try:
             if left_s > 0:
