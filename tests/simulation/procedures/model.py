@@ -184,11 +184,10 @@ class Model:
         self._stop()
         for node, path in self._backup.paths.items():
             self.site.replace(node, METADATA, self.site.read_tree(path / "metadata"))
+            self.site.replace(node, IDENTITY, self.site.read_tree(path / "meta.properties"))
         before = list(map(self.site.set_aside, self.site.nodes))
         self._start()
         _require(list(map(self.site.set_aside, self.site.nodes)) == before, "its own records were set aside")
-        # The backup may not know the present data directory of a voter. Health then names this command.
-        self._add_voters(*[node for node in self.site.nodes if node.node_id not in node.quorum.configuration.voters])
 
     def copy_metadata(self):
         """Only one node still has the metadata."""

@@ -16,6 +16,7 @@ SEQUENCES = [
     (3, "write back_up write restore_as_new_cluster write write rejoin"),
     (3, "write work back_up lose_a_node write write upload take_metadata_from_backup"),
     (3, "back_up write lose_a_node write write upload take_metadata_from_backup"),
+    (3, "back_up write fetch_metadata fetch_metadata fetch_metadata write take_metadata_from_backup"),
 ]
 
 
