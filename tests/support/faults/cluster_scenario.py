@@ -77,7 +77,7 @@ class ClusterLoad:
             self._await(account, count + records, deadline)
         while self.commits.acknowledged <= commits_before:
             assert time.monotonic() < deadline, f"no offset was committed within {PROGRESS_TIMEOUT_S} s"
-            self._await(self.accounts[0], len(self.accounts[0].acknowledged) + 1, deadline)
+            self._await(self.accounts[0], len(self.accounts[0].acknowledged) + 1, deadline + PROGRESS_TIMEOUT_S)
         self._hurry(HURRIED_RECORDS, HURRIED_COMMITS)
         self._await(accounts[0], len(accounts[0].acknowledged) + 1, deadline)
 

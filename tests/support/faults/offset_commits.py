@@ -28,7 +28,7 @@ class OffsetCommits:
                 "log_level": 0,
                 "group.id": group,
                 "enable.auto.commit": False,
-                "reconnect.backoff.max.ms": 200,
+                # With a short reconnect.backoff.max.ms, librdkafka would always return to a node that is cut off.
                 "retry.backoff.ms": 20,
                 "socket.timeout.ms": socket_timeout_ms,
             }
