@@ -23,6 +23,8 @@ T = TypeVar("T")
 ANONYMOUS = "User:ANONYMOUS"
 # How the software names of librdkafka, and of the clients that are built on it, begin.
 LIBRDKAFKA = ("librdkafka", "confluent-kafka", "ClickHouse")
+# The name of software that sends none, such as aiokafka.
+UNNAMED_SOFTWARE = "unknown"
 
 
 class Relogin(Protocol):
@@ -53,7 +55,7 @@ class Session:
     principal: str = ANONYMOUS
     # Whether the client has logged in with a delegation token.
     uses_token: bool = False
-    client_software_name: str = "unknown"
+    client_software_name: str = UNNAMED_SOFTWARE
     client_software_version: str = "unknown"
     # The login, to check whether its user was deleted. None for users that are not deleted at run time.
     revocable_login: RevocableLogin | None = None
@@ -77,6 +79,8 @@ class Session:
     last_fetch: Any = None
     # When the client first and last asked for leaders or a producer id while this node was cut off.
     search_ms: tuple[int, int] | None = None
+    # The topic, partition and leader epoch of the last ListOffsets for another leader, and how often it came.
+    misdirected: tuple[tuple[str, int, int], int] | None = None
     # When a series of fetches with only errors began, and when the response to the last of them was due.
     refused_ms: tuple[int, int] | None = None
     # Until this time of the event loop, responses do not wait for probes of the leaders that they name.

@@ -2,17 +2,22 @@
 
 Clients ask for leaders and producer ids on a connection that is open already. One that is only connected to this node
 would ask it for ever. So its connection is closed, and it chooses another broker.
+
+A closed connection is also the only way to tell aiokafka that it asks a former leader for offsets.
 """
 
 from __future__ import annotations
 
 from millstream.broker.handler_support import Services
-from millstream.broker.request import CloseConnection, Session
+from millstream.broker.metadata import NO_LEADER
+from millstream.broker.request import UNNAMED_SOFTWARE, CloseConnection, Session
 
 # A connection is closed when its client has kept asking for leaders for this long.
 SEARCH_MS_MAX = 900
 # Clients that lack a leader ask every second or two. After this pause, a client has found it elsewhere.
 PAUSE_MS_MAX = 4000
+# How often a client may ask a former leader for the offsets of a partition. aiokafka asks ten times a second.
+MISDIRECTED_MAX = 5
 
 
 def require_current_leaders(services: Services, session: Session, *, is_search: bool) -> None:
@@ -36,6 +41,22 @@ def turn_away_if_cut_off(services: Services, session: Session, *, wanted: str, a
     session.search_ms = (first_ms, now_ms)
     if is_repeated and now_ms - first_ms >= after_ms and _others_may_have_controller(services):
         raise CloseConnection(f"this node is cut off, so the client must ask another one for {wanted}")
+
+
+def turn_away_if_misdirected(services: Services, session: Session, topic: str, index: int) -> None:
+    """For a ListOffsets that gets NOT_LEADER_OR_FOLLOWER. Raises CloseConnection if the client ignores that error.
+
+    Only for software without a name, such as aiokafka. The others refresh their metadata."""
+    found = services.metadata.image.partition(topic, index)
+    if found is None or found.leader in (NO_LEADER, services.node_id):
+        return
+    if session.is_internal or session.client_software_name != UNNAMED_SOFTWARE:
+        return
+    asked = topic, index, found.leader_epoch
+    count = session.misdirected[1] + 1 if session.misdirected and session.misdirected[0] == asked else 1
+    session.misdirected = asked, count
+    if count > MISDIRECTED_MAX:
+        raise CloseConnection(f"it keeps asking for the offsets of {topic}-{index}, which node {found.leader} leads")
 
 
 def _others_may_have_controller(services: Services) -> bool:

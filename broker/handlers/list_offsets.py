@@ -15,6 +15,7 @@ searches run at the same time. Without tiered storage, requests for tiered offse
 
 Unlike Kafka:
 - the record with the largest timestamp may be in object storage. Kafka searches only the leader's disk.
+- a client without a software name loses its connection if it keeps asking a former leader, as aiokafka does.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.locating import find_by_name
+from millstream.broker.handler_support.outdated_leaders import turn_away_if_misdirected
 from millstream.broker.log import ColdRead, awaited, until_cached
 from millstream.broker.partition import IsolationLevel, Partition, RemoteRecords
 from millstream.broker.request import RequestContext
@@ -80,6 +82,7 @@ def handle(services: Services, context: RequestContext, request: ListOffsetsRequ
     isolation = None if request.replica_id == DEBUGGING_REPLICA_ID else IsolationLevel(request.isolation_level == 1)
     times_named: Counter[tuple[str, int]] = Counter()
     searches: Searches = {}
+    moved = []
     for topic in request.topics:
         for requested in topic.partitions:
             times_named[topic.name, requested.partition_index] += 1
@@ -99,12 +102,16 @@ def handle(services: Services, context: RequestContext, request: ListOffsetsRequ
                 )
             except KafkaError as error:
                 answer.error_code = error.code
+                if error.code is ErrorCode.NOT_LEADER_OR_FOLLOWER:
+                    moved.append((topic.name, requested.partition_index))
             except StorageError as error:
                 logger.error("cannot look up an offset in %s-%d: %s", topic.name, requested.partition_index, error)
                 answer.error_code = ErrorCode.KAFKA_STORAGE_ERROR
             yield
     if searches:
         yield from _finish(searches, _timeout_s(services, context.api_version, request))
+    if moved:
+        turn_away_if_misdirected(services, context.session, *min(moved))
     return response
 
 

@@ -59,9 +59,7 @@ KNOWN_BUGS = (
     KnownBug("platformatic", "cut-off-node", "rack-consumer stalled", SAME_CELL),
     KnownBug("platformatic", "lagging-follower", "rack-consumer stalled", OTHER_EVENT),
     KnownBug("platformatic", "reassignment", "rack-consumer stalled", SAME_CELL),
-    # These clients keep asking the leader from their first metadata, even after another node has replaced it.
-    KnownBug("aiokafka", "paused-node", "late-.*consumer stalled", OTHER_EVENT),
-    KnownBug("aiokafka", "reassignment", "late-.*consumer stalled", OTHER_EVENT),
+    # This client keeps asking the leader from its first metadata, even after another node has replaced it.
     KnownBug("rskafka", "paused-node", "late-.* stalled", OTHER_EVENT),
     KnownBug("rskafka", "cut-off-node", "late-.* stalled", OTHER_EVENT),
     KnownBug("rskafka", "reassignment", "late-.* stalled", SAME_CELL),

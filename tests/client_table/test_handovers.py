@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import urllib.request
 from contextlib import ExitStack, closing
 
 import pytest
+from aiokafka import AIOKafkaConsumer
+from aiokafka import TopicPartition as AioPartition
 from confluent_kafka import Consumer, Producer, TopicPartition
 from support.faults.wire import Wire
 from support.mirrors import connected
@@ -20,6 +23,10 @@ from client_table.process import ProgramProcess
 from millstream.broker.client.offsets import commit_offsets
 from millstream.broker.client.reassignments import elect_leaders, reassign
 from millstream.broker.client.topics import create_topic
+from millstream.broker.handler_support.outdated_leaders import MISDIRECTED_MAX
+from millstream.protocol import ErrorCode
+from millstream.protocol.messages.api_versions import ApiVersionsRequest
+from millstream.protocol.messages.list_offsets import LATEST, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 
 pytestmark = pytest.mark.exhaustive
 
@@ -41,15 +48,19 @@ def elect(operator, partition, node_id):
     wait_until(lambda: operator.retry(lambda: elect_leaders(operator, [partition], unclean=False))[0], "the election")
 
 
-def move_coordinator(cluster):
-    """Returns when the former coordinator knows it."""
-    cluster.wait_until_in_sync(OFFSETS[0])
-    former = cluster.leader(*OFFSETS)
+def move_leader(cluster, topic):
+    """Of the first partition. Returns when all nodes know it."""
+    cluster.wait_until_in_sync(topic)
+    former = cluster.leader(topic, 0)
     with connected(cluster.bootstrap) as operator:
-        elect(operator, OFFSETS, former % 3 + 1)
+        elect(operator, (topic, 0), former % 3 + 1)
     for address in cluster.bootstrap.split(","):
         with connected(address) as node:
-            wait_until(lambda node=node: node.metadata([OFFSETS[0]]).topics[0].partitions[0].leader_id != former)
+            wait_until(lambda node=node: node.metadata([topic]).topics[0].partitions[0].leader_id != former)
+
+
+def move_coordinator(cluster):
+    move_leader(cluster, OFFSETS[0])
 
 
 def half_read(cluster, topic):
@@ -85,6 +96,42 @@ def counted_errors(node, api, error):
         lines = response.read().decode().splitlines()
     found = [line for line in lines if "errors_total{" in line and f'"{api}"' in line and f'"{error}"' in line]
     return sum(float(line.split()[-1]) for line in found)
+
+
+# --- a leader moves while a consumer starts ------------------------------------------------------------------------
+
+
+def test_aiokafka_reads_when_the_leader_moves_before_it_has_looked_up_its_offset(cluster, topic):
+    half_read(cluster, topic)
+
+    async def first_offset():
+        consumer = AIOKafkaConsumer(topic, bootstrap_servers=cluster.bootstrap, auto_offset_reset="earliest")
+        with cluster.delay("ListOffsets", seconds=600, topic=topic) as fault:
+            await consumer.start()
+            await asyncio.to_thread(wait_until, lambda: fault.applied, "the request for the offsets")
+            await asyncio.to_thread(move_leader, cluster, topic)
+        try:
+            return (await asyncio.wait_for(consumer.getone(AioPartition(topic, 0)), 30)).offset
+        finally:
+            await consumer.stop()
+
+    assert asyncio.run(first_offset()) == 0
+
+
+def test_only_a_client_without_a_name_is_disconnected_when_it_keeps_asking_a_follower_for_offsets(cluster, topic):
+    cluster.create_topic(topic, partitions=1)
+    cluster.wait_until_in_sync(topic)
+    follower = cluster.bootstrap.split(",")[cluster.leader(topic, 0) % 3]
+    asked = ListOffsetsTopic(name=topic, partitions=[ListOffsetsPartition(partition_index=0, timestamp=LATEST)])
+    request = ListOffsetsRequest(replica_id=-1, topics=[asked])
+
+    with Wire(follower) as unnamed, Wire(follower) as named:
+        named.call(ApiVersionsRequest(client_software_name="app", client_software_version="1"), 3)
+        for wire in [unnamed, named, named] * MISDIRECTED_MAX:
+            assert wire.call(request, 3).topics[0].partitions[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+        unnamed.send(request, 3)
+        assert unnamed.is_closed()
 
 
 # --- a coordinator moves -------------------------------------------------------------------------------------------

@@ -26,10 +26,10 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, TypeAlias
 
-from millstream.broker.extensions.faults.injection import FULL, OWN_SOFTWARE, UNNAMED_SOFTWARE, serve_request
+from millstream.broker.extensions.faults.injection import FULL, OWN_SOFTWARE, serve_request
 from millstream.broker.network import Api, Connection
 from millstream.broker.platform.real_time import monotonic_s
-from millstream.broker.request import RequestContext, Session
+from millstream.broker.request import UNNAMED_SOFTWARE, RequestContext, Session
 from millstream.protocol import ApiKey, ProtocolError, TopicPartition, decode
 from millstream.protocol.fetch_bytes import SplitFetch, fetch_layout
 from millstream.protocol.messages.consumer_protocol import ConsumerProtocolSubscription, decode_embedded

@@ -3,13 +3,12 @@
 A client of the last test may still be open. It must not see a topic missing, auto-create it with default settings,
 write before the seed data, or join a group that is being deleted. Nodes and Millstream's own tools are not held.
 
-Afterwards, clients of the last test get three answers that differ from Kafka's:
+Afterwards, clients of the last test get two answers that differ from Kafka's:
 
 | request | answer | reason |
 |---|---|---|
 | a heartbeat of the newer protocols | UNKNOWN_MEMBER_ID | clients end after GROUP_ID_NOT_FOUND |
 | a commit without a generation | UNKNOWN_MEMBER_ID | aiokafka commits its old positions before it joins again |
-| ListOffsets to a former leader, from unnamed software | a closed connection | only then aiokafka finds the new one |
 """
 
 from __future__ import annotations
@@ -20,15 +19,14 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from millstream.broker.extensions.faults.injection import OWN_SOFTWARE, UNNAMED_SOFTWARE, serve_request
+from millstream.broker.extensions.faults.injection import OWN_SOFTWARE, serve_request
 from millstream.broker.extensions.faults.refusals import refusal
 from millstream.broker.network import Api
-from millstream.broker.request import CloseConnection, RequestContext, Session
+from millstream.broker.request import RequestContext, Session
 from millstream.protocol import ApiKey, ErrorCode
 
 # A hold ends by itself when a request has waited for this long, because the test may have been interrupted.
 HOLD_S_MAX = 120.0
-CONSUMER_REPLICA_ID = -1
 
 _HEARTBEATS = (ApiKey.CONSUMER_GROUP_HEARTBEAT, ApiKey.SHARE_GROUP_HEARTBEAT, ApiKey.STREAMS_GROUP_HEARTBEAT)
 _OF_MEMBERS = (ApiKey.JOIN_GROUP, ApiKey.SYNC_GROUP, ApiKey.HEARTBEAT, ApiKey.OFFSET_COMMIT, ApiKey.LEAVE_GROUP)
@@ -83,8 +81,6 @@ class ClientHold:
         return await serve_request(replace(api, handle=partial(self._serve, api)), services, context, request)
 
     def _serve(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
-        if self._resets and api.key is ApiKey.LIST_OFFSETS and _has_old_metadata(services, context.session, request):
-            raise CloseConnection("it asks a node that has led the partition before a reset")
         if self._resets and (api.key in _OF_MEMBERS or api.key in _HEARTBEATS):
             is_old = self._note_member(api, context.session, request) < self._resets
             if is_old and api.key is ApiKey.OFFSET_COMMIT and request.generation_id_or_member_epoch < 0:
@@ -102,14 +98,6 @@ class ClientHold:
             self._joined_after[key] = self._resets if api.key is ApiKey.JOIN_GROUP else 0
             session.when_disconnected(key, lambda: self._joined_after.pop(key, None))
         return self._joined_after.get(key, self._resets)
-
-
-def _has_old_metadata(services: Any, session: Session, request: Any) -> bool:
-    if session.client_software_name != UNNAMED_SOFTWARE or request.replica_id != CONSUMER_REPLICA_ID:
-        return False
-    image = services.metadata.image
-    asked = (image.partition(topic.name, each.partition_index) for topic in request.topics for each in topic.partitions)
-    return any(each is not None and each.leader >= 0 and each.leader != services.node_id for each in asked)
 
 
 async def _heartbeat(api: Api, services: Any, context: RequestContext, request: Any) -> Any:

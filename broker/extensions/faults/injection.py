@@ -31,8 +31,6 @@ logger = logging.getLogger(__name__)
 
 # What other nodes and Millstream's tools send as the name of their software (KIP-511).
 OWN_SOFTWARE = "millstream"
-# The name of software that sends none, such as aiokafka.
-UNNAMED_SOFTWARE = "unknown"
 # How soon a request that is held notices that its rule was removed.
 HELD_CHECK_S = 0.05
 # How many requests the rules may hold back at the same time. The connection of any further one is closed.
