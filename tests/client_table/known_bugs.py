@@ -2,8 +2,7 @@
 
 These further symptoms and causes are known, but excuse no cell:
 
-- kafka-python 2.0.2 raises `ValueError: Invalid file object` if its first connection is reset. It reports
-  KAFKA_STORAGE_ERROR as `UnknownError`.
+- kafka-python 2.0.2 raises `ValueError: Invalid file object` if its first connection is reset.
 - With a rack, kafka-python and Java 2.8 can miss that their follower has returned.
 - Since 2.10, librdkafka looks for a moved group coordinator only when another connection of the producer opens or
   closes. So `send_offsets_to_transaction` hangs.
@@ -76,6 +75,8 @@ KNOWN_BUGS = (
     KnownBug("kafka-python-2.0", "cut-off-node", "producer ended: NotLeaderForPartition", SAME_CELL),
     KnownBug("kafka-python-2.0", "lagging-follower", "producer ended: NotLeaderForPartition", SAME_CELL),
     KnownBug("kafka-python-2.0", "failed-replica", "producer ended: NotLeaderForPartition", SAME_CELL),
+    # This is its name for KAFKA_STORAGE_ERROR. On Kafka, which exits instead, the same producers end with other errors.
+    KnownBug("kafka-python-2.0", "failed-replica", "producer ended: UnknownError", SAME_CELL),
     KnownBug("kafka-python-2.0", "reassignment", "producer ended: NotLeaderForPartition", SAME_CELL),
     KnownBug("kafka-python-2.0", "removed-node", "producer ended: NotLeaderForPartition", OTHER_EVENT),
     KnownBug("kafka-python-2.0", "restart-of-all", "producer ended: KafkaConnectionError", SAME_CELL),
