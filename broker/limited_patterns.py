@@ -32,6 +32,8 @@ USUAL_S, USUAL_S_PER_CHARACTER = 200e-6, 5e-6
 LOCKED_S_MAX = 0.002
 # The compiler writes out repetitions such as {1000}. Each character that this adds needs a few hundred bytes.
 ADDED_CHARACTERS_MAX = 50_000
+# A rewritten \b needs the memory of about so many characters.
+CHARACTERS_PER_BOUNDARY = 30
 # `regex` keeps hundreds of patterns in its own cache, so large ones stay out of it.
 CACHED_CHARACTERS_MAX = 1000
 # The longest wait for a process that matches a larger pattern. Its CPU time has the limit of the request.
@@ -65,7 +67,8 @@ _SEARCH_PROGRAM = """
 import json, re, signal, sys, time
 pattern, text, limit_s = json.load(sys.stdin.buffer)
 signal.setitimer(signal.ITIMER_PROF, limit_s)
-print(json.dumps([re.search(pattern, text) is not None, time.process_time()]))
+began_s = time.process_time()
+print(json.dumps([re.search(pattern, text) is not None, time.process_time() - began_s]))
 """
 
 
@@ -105,9 +108,11 @@ class MatchingTime:
         raise TimeoutError
 
     def search_in_process(self, pattern: str, text: str) -> bool:
-        """Whether a part of the text matches in `re`. Slow, and only for worker threads.
+        """Whether a part of the text matches in `re`. Only for worker threads.
 
-        Raises TimeoutError, or InvalidPattern."""
+        Starting the process takes about 20 ms. That does not count, or a file with a hundred values would be refused.
+
+        Raises TimeoutError, or LargePattern if `re` cannot read the pattern."""
         self.spend(0)
         command, task = [sys.executable, "-I", "-S", "-c", _SEARCH_PROGRAM], json.dumps([pattern, text, self._left_s])
         try:
@@ -116,7 +121,7 @@ class MatchingTime:
             raise TimeoutError from None
         if ended.returncode > 0:
             reason = ended.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-            raise InvalidPattern(f"the pattern {pattern!r} is not valid: {reason}")
+            raise LargePattern(f"the pattern {pattern!r} is so large that it needs Python's syntax: {reason}")
         is_found, used_s = (False, self._left_s) if ended.returncode else json.loads(ended.stdout)
         self.spend(used_s)
         return bool(is_found)
@@ -142,7 +147,7 @@ class PatternSet:
         return self._compiled[pattern]
 
     def is_found(self, pattern: str, text: str, matching: MatchingTime) -> bool:
-        """Whether a part of the text matches. Raises InvalidPattern, or ValueError if no time is left."""
+        """Whether a part of the text matches. Raises ValueError, also if no time is left, or InvalidPattern."""
         matching.allow_for(text)
         try:
             with suppress(LargePattern):
@@ -158,13 +163,15 @@ class PatternSet:
         import regex
 
         text = _FOREIGN.sub(_rewritten, pattern)
+        boundary_count = sum(each[0] in (r"\b", r"\B") for each in _ESCAPE.finditer(text))
+        if not _ASCII.search(text):
+            text = _with_words_of_re(text)
         added = _added_characters(text)
         if _VERBOSE.search(text):
             added = max(added, _added_characters(_LAYOUT.sub("", text)))
+        added += boundary_count * CHARACTERS_PER_BOUNDARY
         if self._added_count + added > ADDED_CHARACTERS_MAX:
             raise LargePattern(f"the pattern {pattern!r} repeats more than {ADDED_CHARACTERS_MAX} characters")
-        if not _ASCII.search(text):
-            text = _with_words_of_re(text)
         try:
             compiled = regex.compile(text, cache_pattern=len(text) + added <= CACHED_CHARACTERS_MAX)
         except (regex.error, ValueError, KeyError, RecursionError) as error:  # KeyError: flags that contradict

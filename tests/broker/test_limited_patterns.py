@@ -69,7 +69,14 @@ def test_invalid_pattern_is_named(pattern):
 
 @pytest.mark.parametrize(
     "pattern",
-    ["((a{1000}){1000}){1000}", "(a{999}[)]){999}", "(" * 30 + "a" + ")+" * 30, "(?x)(a{999} #)\n) {999}"],
+    [
+        "((a{1000}){1000}){1000}",
+        "(a{999}[)]){999}",
+        "(" * 30 + "a" + ")+" * 30,
+        "(?x)(a{999} #)\n) {999}",
+        r"\b." * 2000,
+    ],
+    ids=range(5),
 )
 def test_pattern_that_would_need_too_much_memory_is_not_compiled(pattern):
     with pytest.raises(LargePattern, match="repeats more than"):
@@ -80,8 +87,15 @@ def test_pattern_that_would_need_too_much_memory_is_not_compiled(pattern):
 def test_large_patterns_are_matched_all_the_same():
     for pattern, right, wrong in [("^[0-9a-f]{65536}$", "0f" * 32768, "0f"), ("^(é|(ab){30000})$", "é", "ab")]:
         assert (is_found(pattern, right), is_found(pattern, wrong)) == (True, False)
-    with pytest.raises(InvalidPattern, match=r"is not valid: .*missing"):
-        is_found("a{60000}(", "")
+    with pytest.raises(LargePattern, match="needs Python's syntax"):
+        is_found(r"\p{L}{60000}", "")
+
+
+@pytest.mark.slow
+def test_start_of_the_process_for_a_large_pattern_does_not_count():
+    patterns, matching = PatternSet(), MatchingTime(0.1)
+
+    assert all(patterns.is_found("^(none|a{60000})$", "none", matching) for _ in range(15))
 
 
 @pytest.mark.slow
