@@ -52,6 +52,7 @@ KNOWN_BUGS = (
     KnownBug("kafka-python", "killed-leader", "rack-consumer looped: FETCH", SAME_CELL),
     KnownBug("aiokafka", "lagging-follower", "rack-consumer looped: FETCH", SAME_CELL),
     KnownBug("java-2.8", "killed-leader", "rack-consumer looped: FETCH", OTHER_EVENT),
+    KnownBug("java-2.8", "paused-node", "rack-consumer looped: FETCH", SAME_CELL),
     # The consumer uses a follower for 5 s. Its previous fetch can wait at that follower for all of those 5 s.
     KnownBug("platformatic", "rolling-restart", "rack-consumer stalled", OTHER_EVENT),
     KnownBug("platformatic", "paused-node", "rack-consumer stalled", OTHER_EVENT),
@@ -64,6 +65,7 @@ KNOWN_BUGS = (
     KnownBug("rskafka", "reassignment", "late-.* stalled", SAME_CELL),
     # The consumer repeats FindCoordinator without a pause while its coordinator refuses connections.
     KnownBug("kafka-python", "killed-coordinator", "consumer looped: FIND_COORDINATOR", SAME_CELL),
+    KnownBug("kafka-python-2.0", "killed-coordinator", "consumer looped: FIND_COORDINATOR", SAME_CELL),
     # These ask the same bootstrap node for as long as that accepts connections.
     KnownBug("kafkajs", "cut-off-node", "stalled: during", SAME_CELL),
     KnownBug("platformatic", "cut-off-node", "stalled: during", SAME_CELL),
