@@ -10,7 +10,7 @@ Ticks and the controller's answers go in. One state comes out, with what to repo
 | HANDING_OVER | the controller wants to move a leadership | what its metadata says | the ISR |
 | STOPPING | it was asked to stop. It never returns to a state above | what its metadata says | the ISR |
 | UNCONFIRMED | it is fenced, or had no answer for a session by the clock | with a lease if alone in the ISR | the ISR |
-| ISOLATED | it had no answer for a session of ticks | with a lease | the ISR |
+| ISOLATED | it had no answer for a session of ticks, and one tick more | with a lease | the ISR |
 | CUT_OFF | as ISOLATED, and a lease has ended or no follower fetches | with a lease | the ISR |
 | FAILED | it stops because of its storage. This is final | until it stops | an error |
 
@@ -97,9 +97,14 @@ class NodeStatus:
         session_ticks = session_timeout_ms // tick_ms - 1
         self._session_s = session_ticks * tick_ms / 1000
         self._session_ticks = session_ticks
-        # The times of the last ticks, for as long as a lease lasts. It must outlast the wait of an idle fetch.
-        lease_ticks = max(session_ticks, 2 * fetch_wait_ms // tick_ms)
-        self._ticks_s = deque([-math.inf] * (lease_ticks + 1), maxlen=lease_ticks + 1)
+        # It sends clients away only when the controller has had time to replace it. Before that, other nodes would send
+        # them back, and sarama would use up its retries.
+        self._isolation_ticks = session_timeout_ms // tick_ms + 1
+        # A lease must outlast the wait of an idle fetch.
+        self._lease_ticks = max(session_ticks, 2 * fetch_wait_ms // tick_ms)
+        # The times of the last ticks.
+        kept_ticks = max(self._isolation_ticks, self._lease_ticks) + 1
+        self._ticks_s = deque([-math.inf] * kept_ticks, maxlen=kept_ticks)
         # The controller fences a leader that is down before its followers report it.
         self._silence_ms_max = session_timeout_ms + fetch_wait_ms
         # By leader whose response is due: the bytes received from it, and for how long that number has not changed.
@@ -138,7 +143,7 @@ class NodeStatus:
         if seen.has_successors and self._has_expired:
             self.doubts += 1
             self._enter(Status.UNCONFIRMED, *_CONFIRMED, *_LEAVING)
-            if self._answered_s <= self._ticks_s[-1 - self._session_ticks]:
+            if self._answered_s <= self._ticks_s[-1 - self._isolation_ticks]:
                 self._enter(Status.ISOLATED, Status.UNCONFIRMED)
 
     def controller_answered(self, answer: Answer) -> None:
@@ -224,8 +229,8 @@ class NodeStatus:
     @property
     def leases_since_s(self) -> float:
         """A fetch after this time is a lease. In UNCONFIRMED, only leases protect acks=1, so they go by the clock."""
-        by_clock_s = self._seen.now_s - (len(self._ticks_s) - 1) * self._tick_ms / 1000
-        return self._ticks_s[0] if self.is_isolated else by_clock_s
+        by_clock_s = self._seen.now_s - self._lease_ticks * self._tick_ms / 1000
+        return self._ticks_s[-1 - self._lease_ticks] if self.is_isolated else by_clock_s
 
     @property
     def must_refuse_writes(self) -> bool:

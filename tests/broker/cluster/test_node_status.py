@@ -66,7 +66,7 @@ def node():
     return Node()
 
 
-def test_node_is_isolated_before_its_session_ends_and_serves_only_with_current_metadata(node):
+def test_node_doubts_before_its_session_ends_is_isolated_after_it_and_serves_with_current_metadata(node):
     node.run(1)
     node.run(5, answers=False)
     node.status.leases_checked(False)
@@ -76,7 +76,7 @@ def test_node_is_isolated_before_its_session_ends_and_serves_only_with_current_m
     node.run(1)
     node.catch_up()
 
-    assert node.transcript == ["4.75 ISOLATED", "6 CUT_OFF", "7 SERVING"]
+    assert node.transcript == ["4.75 UNCONFIRMED", "5.25 ISOLATED", "6 CUT_OFF", "7 SERVING"]
 
 
 def test_pause_suspends_acks_1_but_blames_nobody(node):
@@ -122,7 +122,7 @@ def test_stopping_node_never_acknowledges_alone_again(node):
     node.answer(wants_handover=True)
     node.catch_up()
 
-    assert node.transcript == ["0 STOPPING", "4.75 ISOLATED", "6 STOPPING"]
+    assert node.transcript == ["0 STOPPING", "4.75 UNCONFIRMED", "5.25 ISOLATED", "6 STOPPING"]
     assert node.status.is_provisional and not node.status.must_catch_up
 
 

@@ -28,6 +28,8 @@ from simulation.replication.test_transaction_scenarios import (
 )
 
 SESSION_S = 4
+# A node notices that it is cut off within two ticks after its session.
+CUT_OFF_S = SESSION_S + 0.51
 
 
 async def call(cluster, broker, request, version=9):
@@ -55,7 +57,7 @@ def lose_controller(cluster):
 def cut_off(cluster, broker):
     for other in others(cluster, broker):
         cluster.world.network.cut(broker.machine.name, other.machine.name)
-    cluster.world.run_for(SESSION_S + 0.01)
+    cluster.world.run_for(CUT_OFF_S)
 
 
 def others(cluster, broker):
@@ -91,6 +93,22 @@ def test_transaction_commits_without_a_controller():
 
     cluster.world.poll_until(lambda: not cluster.has_open_transactions(), within_s=1, what="the markers are written")
     cluster.world.close()
+
+
+@pytest.mark.parametrize("is_controller", [False, True])
+@pytest.mark.parametrize("phase_s", [0, 0.1, 0.2, 0.3, 0.4])
+def test_cut_off_leader_refuses_a_producer_only_when_its_successor_is_about_to_lead(cluster, is_controller, phase_s):
+    leader = controller_of(cluster) if is_controller else others(cluster, controller_of(cluster))[0]
+    successor, third = others(cluster, leader)
+    create_topic(cluster, "three", [leader.node_id, successor.node_id, third.node_id])
+    cluster.world.run_for(phase_s)
+    for other in (successor, third):
+        cluster.world.network.cut(leader.machine.name, other.machine.name)
+
+    assert produce(cluster, leader, topic="three") is ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+    # sarama gives up after 0.3 s.
+    cluster.world.poll_until(lambda: successor.leads("three", 0), within_s=0.2, what="the successor leads")
 
 
 @pytest.mark.exhaustive
