@@ -62,6 +62,11 @@ class TableCluster(ProxiedCluster):
         super().__exit__(*exception)
         self.requests.close()
 
+    def kill_node(self, node_id: int) -> None:
+        """Returns when the proxy for clients refuses connections, as the node's own port does at once."""
+        self.nodes[node_id].kill()
+        wait_until(lambda: self._advertised[node_id] not in self.requests.open_ports, "the closed port")
+
     def operator(self):
         return self._connected(WITNESS)
 

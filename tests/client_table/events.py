@@ -140,7 +140,7 @@ def restart_of_all(cluster: TableCluster, load: Load) -> None:
 
 def _kill(cluster: TableCluster, load: Load, node_id: int) -> None:
     with cluster.links.refusing(node_id):
-        cluster.nodes[node_id].kill()
+        cluster.kill_node(node_id)
         load.start_late_programs()
         cluster.wait_until_replaced(node_id)
         load.catch_up()
