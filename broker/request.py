@@ -83,6 +83,8 @@ class Session:
     misdirected: tuple[tuple[str, int, int], int] | None = None
     # When a series of fetches with only errors began, and when the response to the last of them was due.
     refused_ms: tuple[int, int] | None = None
+    # Since when this leader has referred the client to followers, and for which topic ids and partitions.
+    referrals: tuple[int, frozenset[tuple[bytes, int]]] | None = None
     # Until this time of the event loop, responses do not wait for probes of the leaders that they name.
     next_confirmation_s: float = 0.0
     # Whether the client is a follower. Several of its fetches may then wait at the same time.

@@ -17,7 +17,7 @@ from millstream.broker.fetching.collector import RECORD_BATCH_MIN_VERSION, Colle
 from millstream.broker.fetching.connection_session import ConnectionSession
 from millstream.broker.fetching.delayed_fetch import FetchWait, WaitingFetches, first_steps, hold_errors
 from millstream.broker.fetching.news import News
-from millstream.broker.fetching.replica_selection import Referrals, replica_selector
+from millstream.broker.fetching.replica_selection import Referrals, note_referrals, replica_selector
 from millstream.broker.fetching.replica_sessions import ReplicaSessions
 from millstream.broker.fetching.replica_target import Follower
 from millstream.broker.fetching.session import EncodedFetch, FetchSession, FetchTarget, Newest
@@ -44,6 +44,7 @@ __all__ = [
     "WaitingFetches",
     "first_steps",
     "hold_errors",
+    "note_referrals",
     "read_tail",
     "replica_selector",
 ]

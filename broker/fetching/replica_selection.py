@@ -2,12 +2,16 @@
 
 As in Kafka, replicas are selected by rack only if `replica.selector.class` is RACK_AWARE_SELECTOR. Otherwise all
 consumers read from the leader. A follower that cannot serve its consumers refers them back to the leader.
+
+A consumer returns to the leader at once if its metadata lacks the chosen replica, or lists it as offline. Some clients
+do not refresh their metadata then. So the leader serves such a consumer itself, and repeats its choice only every
+`REFERRAL_INTERVAL_MS`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.slices import Steps
@@ -15,22 +19,38 @@ from millstream.broker.fetching.collector import ChooseReplica
 from millstream.broker.fetching.session import FetchTarget, Found, is_urgent
 from millstream.broker.metadata import NO_LEADER, BrokerRegistration, MetadataImage, PartitionImage
 from millstream.broker.partition import Partition
+from millstream.broker.request import Session
 from millstream.protocol.errors import ErrorCode
 
 RACK_AWARE_SELECTOR = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
+# How often the leader refers one connection to a follower, for one partition.
+REFERRAL_INTERVAL_MS = 1000
 # The errors of a replica that is out of sync, behind, damaged, offline or removed.
 _UNREADABLE = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.KAFKA_STORAGE_ERROR)
 
 
 def replica_selector(
-    config: BrokerConfig, rack: str, brokers: Mapping[int, BrokerRegistration]
+    config: BrokerConfig, rack: str, brokers: Mapping[int, BrokerRegistration], client: Session, now_ms: int
 ) -> ChooseReplica | None:
     """Returns the function that chooses a replica for a consumer in `rack`. None if it should read from the leader."""
     if not rack or config.replica_selector_class != RACK_AWARE_SELECTOR or config.broker_rack == rack:
         return None
-    return _InRack(
-        frozenset(node_id for node_id, broker in brokers.items() if broker.is_active and broker.rack == rack)
-    )
+    node_ids = frozenset(node_id for node_id, broker in brokers.items() if broker.is_active and broker.rack == rack)
+    return _InRack(node_ids, _recent_referrals(client, now_ms)[1])
+
+
+def note_referrals(client: Session, found: Found, now_ms: int) -> None:
+    """Remember the partitions for which a response refers the client to a follower."""
+    partitions = [target.partition for target, data in found.items() if data.preferred_read_replica >= 0]
+    if keys := [partition.key for partition in partitions if partition is not None]:
+        since_ms, referred = _recent_referrals(client, now_ms)
+        client.referrals = since_ms, referred.union(keys)
+
+
+def _recent_referrals(client: Session, now_ms: int) -> tuple[int, frozenset[tuple[bytes, int]]]:
+    if client.referrals is None or now_ms - client.referrals[0] >= REFERRAL_INTERVAL_MS:
+        return now_ms, frozenset()
+    return client.referrals
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,11 +58,14 @@ class _InRack:
     """Compared by value, so that a session reads its quiet partitions again only if the rack has other brokers."""
 
     node_ids: frozenset[int]
+    referred: frozenset[tuple[bytes, int]] = field(compare=False)
 
     def __call__(self, partition: Partition, fetch_offset: int) -> int | None:
         role = partition.leading
         if role is None or self.node_ids.isdisjoint(role.followers):
             return None
+        if partition.key in self.referred:
+            return -1
         closest = [
             (follower.end_offset, node_id)
             for node_id, follower in role.followers.items()

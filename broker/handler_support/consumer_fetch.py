@@ -23,6 +23,7 @@ from millstream.broker.fetching import (
     Newest,
     Referrals,
     hold_errors,
+    note_referrals,
     read_tail,
     replica_selector,
 )
@@ -74,7 +75,11 @@ class ConsumerFetch:
         self._bytes_max = min(request.max_bytes, config.fetch_max_bytes)
         self._is_committed = request.isolation_level == 1
         self._rack = rack = request.rack_id
-        self._selector = replica_selector(config, rack, services.metadata.image.brokers) if rack else None
+        self._selector = (
+            replica_selector(config, rack, services.metadata.image.brokers, self._client, services.clock.monotonic_ms())
+            if rack
+            else None
+        )
         self._is_plain = (
             request.min_bytes == 1 <= self._bytes_max
             and self.version >= RECORD_BATCH_MIN_VERSION
@@ -184,6 +189,8 @@ class ConsumerFetch:
                 session_id = services.fetch_sessions.throttled(collector.session)
                 return FetchResponse(throttle_time_ms=throttle_ms, session_id=session_id)
         context.session.passed_over = collector.passed_over
+        if self._selector is not None:
+            note_referrals(self._client, found, services.clock.monotonic_ms())
         response = yield from collector.session.respond(found, collector.limits.is_committed)
         if collector.has_errors and context.api_version >= LEADER_HINTS_MIN_VERSION:
             yield from _add_leader_hints(services, context, response)

@@ -3,7 +3,6 @@
 These further symptoms and causes are known, but excuse no cell:
 
 - kafka-python 2.0.2 raises `ValueError: Invalid file object` if its first connection is reset.
-- With a rack, kafka-python and Java 2.8 can miss that their follower has returned.
 - Since 2.10, librdkafka looks for a moved group coordinator only when another connection of the producer opens or
   closes. So `send_offsets_to_transaction` hangs.
 - librdkafka 2.16 can hang when it returns to its bootstrap addresses, and when a share worker closes as it joins.
@@ -44,15 +43,10 @@ KNOWN_BUGS = (
     KnownBug("kafkajs", "killed-leader", "rack-consumer stalled: during", SAME_CELL),
     KnownBug("kafkajs", "cut-off-node", "rack-consumer stalled: during", SAME_CELL),
     KnownBug("kafkajs", "lagging-follower", "rack-consumer stalled: during", SAME_CELL),
-    # If their metadata lacks the follower that the leader names, these do not refresh it. Some ask again at once.
-    KnownBug("aiokafka", "lagging-follower", "rack-consumer stalled: after", SAME_CELL),
+    # If its metadata lacks the node that it was referred to, it neither refreshes that nor returns to the leader.
     KnownBug("kafkajs", "killed-leader", "rack-consumer stalled: after", SAME_CELL),
     KnownBug("kafkajs", "removed-node", "rack-consumer stalled: after", SAME_CELL),
     KnownBug("kafkajs", "restart-of-all", "rack-consumer stalled: after", OTHER_EVENT),
-    KnownBug("kafka-python", "killed-leader", "rack-consumer looped: FETCH", SAME_CELL),
-    KnownBug("aiokafka", "lagging-follower", "rack-consumer looped: FETCH", SAME_CELL),
-    KnownBug("java-2.8", "killed-leader", "rack-consumer looped: FETCH", OTHER_EVENT),
-    KnownBug("java-2.8", "paused-node", "rack-consumer looped: FETCH", SAME_CELL),
     # The consumer uses a follower for 5 s. Its previous fetch can wait at that follower for all of those 5 s.
     KnownBug("platformatic", "rolling-restart", "rack-consumer stalled", OTHER_EVENT),
     KnownBug("platformatic", "paused-node", "rack-consumer stalled", OTHER_EVENT),

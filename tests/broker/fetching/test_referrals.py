@@ -1,12 +1,14 @@
-"""How a node that cannot serve a partition sends consumers to the leader."""
+"""How a node that cannot serve a partition sends consumers to the leader, and the leader sends them to a follower."""
 
 from __future__ import annotations
 
 import errno
 
 import pytest
+from support.log.batches import batch
 from support.scripted.peers import copied
 
+from millstream.broker.fetching.replica_selection import RACK_AWARE_SELECTOR, REFERRAL_INTERVAL_MS
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 
@@ -141,3 +143,42 @@ def test_new_leader_is_named_only_in_versions_that_have_its_address(orders):
         [data] = response.responses[0].partitions
         assert (data.error_code, data.current_leader.leader_id) == (ErrorCode.FENCED_LEADER_EPOCH, leader)
         assert [each.host for each in response.node_endpoints] == addresses
+
+
+def led_topics(scripted_node, *names):
+    """The node leads these topics, which have one committed record. Broker 2 follows in the consumer's rack."""
+    node = scripted_node({"replica.selector.class": RACK_AWARE_SELECTOR})
+    node.register(2, rack="south")
+    topics = [node.create(name, replicas=(1, 2)) for name in names]
+    for topic in topics:
+        topic.produce(batch(b"value"), acks=1)
+        topic.follower(2, 1)
+    return topics
+
+
+@pytest.mark.parametrize("version", [11, 16])
+def test_leader_serves_a_consumer_that_ignores_its_referral_and_refers_it_again_later(scripted_node, version):
+    [orders] = led_topics(scripted_node, "orders")
+    client = orders.node.connect()
+    assert outcome(fetch(orders, client=client, version=version)) == REFERRED
+
+    returned = fetch(orders, client=client, version=version)
+    assert outcome(returned) == SERVED
+    assert returned.response.responses[0].partitions[0].records
+    at_end = fetch(orders, 1, client=client, version=version, wait_ms=REFERRAL_INTERVAL_MS)
+    assert at_end.is_waiting
+
+    orders.node.run(REFERRAL_INTERVAL_MS / 1000)
+
+    assert outcome(at_end) == SERVED
+    assert outcome(fetch(orders, 1, client=client, version=version)) == REFERRED
+
+
+def test_referral_delays_no_referral_of_another_partition_or_connection(scripted_node):
+    orders, payments = led_topics(scripted_node, "orders", "payments")
+    client = orders.node.connect()
+    assert outcome(fetch(orders, client=client)) == REFERRED
+
+    assert outcome(fetch(payments, client=client)) == REFERRED
+    assert outcome(fetch(orders)) == REFERRED
+    assert outcome(fetch(orders, client=client)) == SERVED

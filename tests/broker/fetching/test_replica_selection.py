@@ -10,6 +10,7 @@ from millstream.broker.event_loop.slices import finish
 from millstream.broker.fetching import Collector, FetchLimits, FetchSession, replica_selector
 from millstream.broker.fetching.replica_selection import RACK_AWARE_SELECTOR
 from millstream.broker.metadata import BrokerRegistration
+from millstream.broker.request import Session
 
 KEY = ("orders", 0)
 CONFIG = SimpleNamespace(replica_selector_class=RACK_AWARE_SELECTOR, broker_rack="north")
@@ -25,9 +26,8 @@ def test_partition_is_quiet_until_one_of_its_followers_is_in_the_rack_of_the_con
         def replicas(rack_of_follower):
             brokers = {OTHER_NODE: BrokerRegistration(OTHER_NODE, {}, rack_of_follower)}
             limits = FetchLimits(12, is_committed=False, min_bytes=1, max_bytes=1000)
-            found = finish(
-                Collector(session, limits, consumer, replica_selector(CONFIG, "south", brokers)).read(may_wait=False)
-            )
+            selector = replica_selector(CONFIG, "south", brokers, Session("", ""), now_ms=0)
+            found = finish(Collector(session, limits, consumer, selector).read(may_wait=False))
             return [data.preferred_read_replica for data in found.values()]
 
         assert replicas("west") == []

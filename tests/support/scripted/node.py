@@ -165,11 +165,11 @@ class ScriptedNode(ExitStack):
         controller.process.loop.call_soon(controller.node._metadata_services.controller.proposals.submit, changes)
         self.run()
 
-    def register(self, *node_ids, fenced=False):
+    def register(self, *node_ids, fenced=False, rack=None):
         """Register a new run of these brokers."""
         epoch = self.image.metadata_offset + 1
         self.broker_epochs |= dict.fromkeys(node_ids, epoch)
-        self.decide(*(_registration(node_id, epoch, fenced) for node_id in node_ids))
+        self.decide(*(_registration(node_id, epoch, fenced, rack) for node_id in node_ids))
 
     def create(self, topic, *, leader=1, replicas=(1, 2, 3), isr=None, min_isr=2, configs=None):
         """Returns the only partition of a new topic."""
@@ -192,9 +192,9 @@ class ScriptedNode(ExitStack):
             await asyncio.sleep(HEARTBEAT_S)
 
 
-def _registration(node_id, epoch, fenced):
+def _registration(node_id, epoch, fenced, rack):
     endpoint = records.BrokerEndpoint("PLAINTEXT", f"node-{node_id}", CLIENT_PORT)
     incarnation_id = bytes([node_id, epoch]) * 8
     return records.BrokerRegistrationRecord(
-        node_id, epoch, incarnation_id, [endpoint], fenced=fenced, features=dict(SUPPORTED)
+        node_id, epoch, incarnation_id, [endpoint], rack=rack, fenced=fenced, features=dict(SUPPORTED)
     )
