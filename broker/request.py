@@ -83,7 +83,7 @@ class Session:
     misdirected: tuple[tuple[str, int, int], int] | None = None
     # When a series of fetches with only errors began, and when the response to the last of them was due.
     refused_ms: tuple[int, int] | None = None
-    # Since when this leader has referred the client to followers, and for which topic ids and partitions.
+    # The start of the current interval of referrals to followers, and the partitions that were referred in it.
     referrals: tuple[int, frozenset[tuple[bytes, int]]] | None = None
     # Until this time of the event loop, responses do not wait for probes of the leaders that they name.
     next_confirmation_s: float = 0.0

@@ -9,7 +9,7 @@ Ticks and the controller's answers go in. One state comes out, with what to repo
 | DEMOTED | as SERVING, after others took over because of its disk | what its metadata says | its disk |
 | HANDING_OVER | the controller wants to move a leadership | what its metadata says | the ISR |
 | STOPPING | it was asked to stop. It never returns to a state above | what its metadata says | the ISR |
-| UNCONFIRMED | it is fenced, or had no answer for a session by the clock | with a lease if alone in the ISR | the ISR |
+| UNCONFIRMED | it is fenced, or by the clock, its session ends in a tick | with a lease if alone in the ISR | the ISR |
 | ISOLATED | it had no answer for a session of ticks, and one tick more | with a lease | the ISR |
 | CUT_OFF | as ISOLATED, and a lease has ended or no follower fetches | with a lease | the ISR |
 | FAILED | it stops because of its storage. This is final | until it stops | an error |
@@ -97,8 +97,8 @@ class NodeStatus:
         session_ticks = session_timeout_ms // tick_ms - 1
         self._session_s = session_ticks * tick_ms / 1000
         self._session_ticks = session_ticks
-        # It sends clients away only when the controller has had time to replace it. Before that, other nodes would send
-        # them back, and sarama would use up its retries.
+        # The node needs leases for all partitions only when the controller has had time to replace it. If it refused
+        # clients earlier, other nodes would send them back, and sarama would use up its retries.
         self._isolation_ticks = session_timeout_ms // tick_ms + 1
         # A lease must outlast the wait of an idle fetch.
         self._lease_ticks = max(session_ticks, 2 * fetch_wait_ms // tick_ms)

@@ -418,7 +418,9 @@ def require_readable(partition: Partition, version: int, request: FetchPartition
     """Raises KafkaError unless this replica may answer a consumer's fetch.
 
     A follower that cannot follow, or is behind the consumer, answers NOT_LEADER_OR_FOLLOWER. Every client then keeps
-    its position. After a storage error, some keep asking the same replica. See also `Referrals`."""
+    its position. After a storage error, some keep asking the same replica. See also `Referrals`.
+
+    A leader that may have been replaced answers the same beyond its log end, where its successor may have records."""
     may_follow, leader_epoch = version >= FOLLOWER_READS_MIN_VERSION, request.current_leader_epoch
     if error := partition.check_replica(leader_epoch) if may_follow else partition.check_leader(leader_epoch):
         raise KafkaError(error)
@@ -430,6 +432,8 @@ def require_readable(partition: Partition, version: int, request: FetchPartition
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if request.fetch_offset > log.log_end_offset or (epoch >= 0 and epoch > log.leader_epochs.latest):
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    elif (led := partition.leading) and led.is_provisional and request.fetch_offset > partition.log.log_end_offset:
+        raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
 
 def _beginning_with(first: Sequence[PartitionKey], targets: list[FetchTarget]) -> list[FetchTarget]:

@@ -23,7 +23,7 @@ from millstream.broker.request import Session
 from millstream.protocol.errors import ErrorCode
 
 RACK_AWARE_SELECTOR = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
-# How often the leader refers one connection to a follower, for one partition.
+# In each such interval, the leader refers a connection at most once for each partition.
 REFERRAL_INTERVAL_MS = 1000
 # The errors of a replica that is out of sync, behind, damaged, offline or removed.
 _UNREADABLE = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.KAFKA_STORAGE_ERROR)

@@ -137,8 +137,8 @@ def _coordinator_id(services: Services, key_type: int, key: str) -> int:
     index = partition_for(key, len(topic.partitions))
     leader = topic.partitions[index].leader
     # As in Metadata, a node whose lease has ended does not name itself: it would refuse the client's requests.
-    is_cut_off = leader == services.node_id and services.state.is_cut_off
-    return NO_LEADER if is_cut_off and services.partitions.has_given_up(topic.topic_id, index) else leader
+    is_in_doubt = leader == services.node_id and services.state.status.is_provisional
+    return NO_LEADER if is_in_doubt and services.partitions.has_given_up(topic.topic_id, index) else leader
 
 
 def _reachable(services: Services, context: RequestContext, node_id: int) -> tuple[int, str, int]:

@@ -8,9 +8,10 @@ does, and a successor is always one of them. A lease only decides when clients a
 So it may last longer for followers that are still copying records of acks=1: only a leader can send them.
 docs/decisions/0006-replication.md has the whole argument.
 
-A broker needs leases after one session timeout without an answer from a controller (`cluster/node_status.py`). It needs
-none if its metadata shows no other active broker, because no broker can replace it then. Leases also apply to internal
-topics such as `__consumer_offsets`, and therefore to coordinators.
+A broker needs leases one tick after its session has ended without an answer from a controller. Where it is alone in the
+ISR, it needs them one tick before that end (`cluster/node_status.py`). It needs none if its metadata shows no other
+active broker, because no broker can replace it then. Leases also apply to internal topics such as `__consumer_offsets`,
+and therefore to coordinators.
 
 The broker has the lease of a partition while at least one of these conditions is true:
 

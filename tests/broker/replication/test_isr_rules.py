@@ -129,6 +129,18 @@ def test_leader_without_a_controller_acknowledges_nothing_that_a_successor_would
     assert followed.fetch().error is ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
+def test_leader_resets_no_consumer_that_is_ahead_while_it_may_have_a_successor(scripted_node):
+    orders, _ = with_one_record(scripted_node(is_separate=True))
+    assert orders.fetch(2).error is ErrorCode.OFFSET_OUT_OF_RANGE
+
+    orders.node.lose_controller()
+    orders.node.pause(5)
+    orders.node.run(0.5)
+
+    assert orders.fetch(2).error is ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert orders.consume() == [b"a"] and orders.consume(1) == []
+
+
 def restart(node):
     node.run(0.2)  # for a checkpoint of the high watermarks
     node.kill()
