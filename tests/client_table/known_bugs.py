@@ -47,6 +47,8 @@ KNOWN_BUGS = (
     KnownBug("kafkajs", "killed-leader", "rack-consumer stalled: after", SAME_CELL),
     KnownBug("kafkajs", "removed-node", "rack-consumer stalled: after", SAME_CELL),
     KnownBug("kafkajs", "restart-of-all", "rack-consumer stalled: after", OTHER_EVENT),
+    # That node is the leader to which a stopping follower referred it. On Kafka, it is a follower that stops last.
+    KnownBug("kafkajs", "rolling-restart", "rack-consumer stalled: after", SAME_CELL),
     # The consumer uses a follower for 5 s. Its previous fetch can wait at that follower for all of those 5 s.
     KnownBug("platformatic", "rolling-restart", "rack-consumer stalled", OTHER_EVENT),
     KnownBug("platformatic", "paused-node", "rack-consumer stalled", OTHER_EVENT),
@@ -56,6 +58,7 @@ KNOWN_BUGS = (
     # This client keeps asking the leader from its first metadata, even after another node has replaced it.
     KnownBug("rskafka", "paused-node", "late-.* stalled", OTHER_EVENT),
     KnownBug("rskafka", "cut-off-node", "late-.* stalled", OTHER_EVENT),
+    KnownBug("rskafka", "restart-of-all", "late-.* stalled", OTHER_EVENT),
     KnownBug("rskafka", "reassignment", "late-.* stalled", SAME_CELL),
     # The consumer repeats FindCoordinator without a pause while its coordinator refuses connections.
     KnownBug("kafka-python", "killed-coordinator", "consumer looped: FIND_COORDINATOR", SAME_CELL),
@@ -98,6 +101,8 @@ KNOWN_BUGS = (
     KnownBug("rskafka", "failed-replica", "ended: .*KafkaStorageError", NOT_SEEN),
     KnownBug("franz-go", "killed-coordinator", "consumer ended: .*unable to dial", SAME_CELL),
     KnownBug("franz-go", "restart-of-all", "consumer ended: .*unable to dial", SAME_CELL),
+    # The coordinator has moved between JoinGroup and SyncGroup. Kafka shows this when a proxy delays the SyncGroup.
+    KnownBug("franz-go", "reassignment", "late-.*consumer ended: unable to join .*UNKNOWN_MEMBER_ID", SAME_CELL),
     KnownBug("kcat", "restart-of-all", "ended: .*All broker connections are down", SAME_CELL),
 )
 
