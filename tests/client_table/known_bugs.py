@@ -101,6 +101,8 @@ KNOWN_BUGS = (
     KnownBug("rskafka", "failed-replica", "ended: .*KafkaStorageError", NOT_SEEN),
     KnownBug("franz-go", "killed-coordinator", "consumer ended: .*unable to dial", SAME_CELL),
     KnownBug("franz-go", "restart-of-all", "consumer ended: .*unable to dial", SAME_CELL),
+    # The only node in its metadata stops during a FindCoordinator. Kafka shows this when its nodes stop one by one.
+    KnownBug("kafkajs", "restart-of-all", "consumer ended: .*KafkaJSGroupCoordinatorNotFound", OTHER_EVENT),
     # The coordinator has moved between JoinGroup and SyncGroup. Kafka shows this when a proxy delays the SyncGroup.
     KnownBug("franz-go", "reassignment", "late-.*consumer ended: unable to join .*UNKNOWN_MEMBER_ID", SAME_CELL),
     KnownBug("kcat", "restart-of-all", "ended: .*All broker connections are down", SAME_CELL),
