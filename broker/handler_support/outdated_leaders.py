@@ -12,8 +12,8 @@ from millstream.broker.handler_support import Services
 from millstream.broker.metadata import NO_LEADER
 from millstream.broker.request import UNNAMED_SOFTWARE, CloseConnection, Session
 
-# A connection is closed when its client has kept asking for leaders for this long.
-SEARCH_MS_MAX = 900
+# A connection is closed when its client has kept asking for leaders for this long. sarama gives up after 750 ms.
+SEARCH_MS_MAX = 700
 # Clients that lack a leader ask every second or two. After this pause, a client has found it elsewhere.
 PAUSE_MS_MAX = 4000
 # How often a client may ask a former leader for the offsets of a partition. aiokafka asks ten times a second.

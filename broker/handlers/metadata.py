@@ -10,7 +10,7 @@ list of brokers for one session timeout. cluster/departures.py explains both.
 
 If this node's lease on a partition has ended (replication/leases.py), the response shows no leader for that partition.
 The node still lists itself as a broker. A node that is cut off closes the connection of a client that has kept asking
-for about a second (handler_support/outdated_leaders.py). The connection stays open if the node knows that too few other
+for 0.7 s (handler_support/outdated_leaders.py). The connection stays open if the node knows that too few other
 controllers are running to form a quorum.
 
 Unlike Kafka:

@@ -171,8 +171,11 @@ def test_leader_serves_again_when_its_followers_return_before_a_controller(clust
     assert produce(cluster, leader) is ErrorCode.NONE
 
 
-@pytest.mark.parametrize("others_run", [True, False])
-def test_client_that_keeps_asking_a_cut_off_node_is_disconnected_if_others_may_serve_it(cluster, others_run):
+@pytest.mark.parametrize(("others_run", "pause_s", "expected"), [(True, 1, 1), (True, 0.25, 3), (False, 1, 6)])
+def test_client_that_keeps_asking_a_cut_off_node_is_disconnected_if_others_may_serve_it(
+    cluster, others_run, pause_s, expected
+):
+    """sarama asks four times, 0.25 s apart. It turns to another node only if one of these requests fails."""
     leader = leader_of(cluster)
     for other in others(cluster, leader):
         if others_run:
@@ -187,9 +190,9 @@ def test_client_that_keeps_asking_a_cut_off_node_is_disconnected_if_others_may_s
         while answers < 6:
             run(cluster, connection.call(request, version=9, within_s=2))
             answers += 1
-            cluster.world.run_for(1)
+            cluster.world.run_for(pause_s)
 
-    assert answers == (1 if others_run else 6)
+    assert answers == expected
 
 
 def test_cut_off_node_does_not_keep_new_clients_waiting(cluster):
