@@ -101,6 +101,8 @@ KNOWN_BUGS = (
     KnownBug("rskafka", "failed-replica", "ended: .*KafkaStorageError", NOT_SEEN),
     KnownBug("franz-go", "killed-coordinator", "consumer ended: .*unable to dial", SAME_CELL),
     KnownBug("franz-go", "restart-of-all", "consumer ended: .*unable to dial", SAME_CELL),
+    # At its start, the first bootstrap address refuses the connection before librdkafka has added the others.
+    KnownBug("kcat", "killed-leader", "late-.* ended: .*1/1 brokers are down", OTHER_EVENT),
     # The only node in its metadata stops during a FindCoordinator. Kafka shows this when its nodes stop one by one.
     KnownBug("kafkajs", "restart-of-all", "consumer ended: .*KafkaJSGroupCoordinatorNotFound", OTHER_EVENT),
     # The coordinator has moved between JoinGroup and SyncGroup. Kafka shows this when a proxy delays the SyncGroup.
