@@ -125,6 +125,6 @@ MUTANTS = (
         an_election_during_a_verification_is_fatal,
         invariants.a_correct_client_gets_no_fatal_error,
         FailoverScenario,
-        range(7, 200, 2),
+        range(211, 600, 2),
     ),
 )
