@@ -161,19 +161,20 @@ def test_promotion_waits_for_partitions_that_the_source_has_got(mirrored: Mirror
     mirrored.stop("promote", "orders")
 
 
-def test_expired_records_are_counted_when_retention_overtakes_the_copy(mirrored: Mirrored) -> None:
+@pytest.mark.parametrize("start", [15, 25], ids=["next-batch", "later-batch"])
+def test_expired_records_are_counted_when_retention_overtakes_the_copy(mirrored: Mirrored, start: int) -> None:
     produce(mirrored.source, 10)
     mirrored.copy("orders")
     mirrored.pause("orders")
     for _ in range(3):
         produce(mirrored.source, 10)
     with connected(mirrored.source) as client:
-        delete_records(client, {PARTITION: 25})
+        delete_records(client, {PARTITION: start})
     mirrored.change("resume")
     mirrored.wait_until_copied("orders")
-    assert mirrored.wait_for_events("orders") == [("expired", 10, 25)]
-    assert mirrored.partitions("orders")[0].lost_records == 15
-    wait_for_ends(mirrored.target, 25, 40)
+    assert mirrored.wait_for_events("orders") == [("expired", 10, start)]
+    assert mirrored.partitions("orders")[0].lost_records == start - 10
+    wait_for_ends(mirrored.target, start, 40)
     assert values(mirrored.target) == values(mirrored.source)
 
 

@@ -344,7 +344,9 @@ class Link:
             self._stop_reading(mirrored)
             self._lost_at_source(mirrored, unproven)
             return True
-        if end_offset < start_offset and end_offset:
+        # A new copy begins with the batch that contains the source's log start, so it ends below that start at first.
+        is_new = not end_offset or (mirrored.is_empty and first_offset == end_offset)
+        if end_offset < start_offset and not is_new:
             mirrored.events.append((MirrorEventKind.EXPIRED, end_offset, start_offset))
         is_beyond = start_offset > end_offset or (mirrored.is_empty and fetched.offset > end_offset)
         if first_offset != end_offset and is_beyond:

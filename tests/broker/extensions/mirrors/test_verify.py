@@ -576,15 +576,20 @@ def copy_once(name, here, other, capfd, wait_ms=50):
     return Commands(name, here, capfd).run("create", *options, "--once", "--json")
 
 
-def test_one_time_copy_lacks_the_records_that_the_source_has_deleted_inside_a_batch(here, other, capfd):
-    create_topic(other.direct, "shortened")
-    deliver(producer(other.direct, linger_ms=1000), "shortened", RECORDS[:5])
+@pytest.mark.parametrize("batch_offset", [0, 1])
+def test_one_time_copy_lacks_the_records_that_the_source_has_deleted_inside_a_batch(batch_offset, here, other, capfd):
+    """That is no loss, because the source deleted them before the mirror existed."""
+    topic = f"shortened{batch_offset}"
+    create_topic(other.direct, topic)
+    writer = producer(other.direct, linger_ms=1000)
+    deliver(writer, topic, RECORDS[:batch_offset])
+    deliver(writer, topic, RECORDS[batch_offset:5])
     with connected(other.direct) as client:
-        delete_records(client, {("shortened", 0): 2})
+        delete_records(client, {(topic, 0): 3})
 
-    code, _ = copy_once("shortened", here, other, capfd, wait_ms=5000)
+    code, said = copy_once(topic, here, other, capfd, wait_ms=5000)
 
-    assert (code, values(here, "shortened")) == (0, [record["value"] for record in RECORDS[2:5]])
+    assert (code, values(here, topic)) == (0, [record["value"] for record in RECORDS[3:5]]), said
 
 
 def test_one_time_copy_is_incomplete_when_a_topic_is_refused(here, other, capfd):
