@@ -344,9 +344,12 @@ class Link:
             self._stop_reading(mirrored)
             self._lost_at_source(mirrored, unproven)
             return True
-        # A new copy begins with the batch that contains the source's log start, so it ends below that start at first.
-        is_new = not end_offset or (mirrored.is_empty and first_offset == end_offset)
-        if end_offset < start_offset and not is_new:
+        if 0 < end_offset < start_offset:
+            # A new copy restarts at the batch that contains the source's log start. So an empty copy has no gap if the
+            # next batch begins at its end. A response that other partitions have filled does not show that yet.
+            awaits_batch = not fetched.pieces and fetched.offset < fetched.high_watermark
+            if mirrored.is_empty and (awaits_batch or first_offset == end_offset):
+                return False
             mirrored.events.append((MirrorEventKind.EXPIRED, end_offset, start_offset))
         is_beyond = start_offset > end_offset or (mirrored.is_empty and fetched.offset > end_offset)
         if first_offset != end_offset and is_beyond:

@@ -570,10 +570,10 @@ def test_promotion_names_a_producer_that_is_too_slow_to_wait_for(ages_s, is_name
     assert (code, "got records about every" in said, "every 600 s" in said) == (0, is_named, is_named)
 
 
-def copy_once(name, here, other, capfd, wait_ms=50):
+def copy_once(name, here, other, capfd, *settings, wait_ms=50):
     """The exit status and the output. The mirror copies the topics that begin with its name."""
     options = ["--from", other.bootstrap, "--topics", f"{name}.*", f"--set=fetch.wait.max.ms={wait_ms}"]
-    return Commands(name, here, capfd).run("create", *options, "--once", "--json")
+    return Commands(name, here, capfd).run("create", *options, *settings, "--once", "--json")
 
 
 @pytest.mark.parametrize("batch_offset", [0, 1])
@@ -590,6 +590,24 @@ def test_one_time_copy_lacks_the_records_that_the_source_has_deleted_inside_a_ba
     code, said = copy_once(topic, here, other, capfd, wait_ms=5000)
 
     assert (code, values(here, topic)) == (0, [record["value"] for record in RECORDS[3:5]]), said
+
+
+def test_one_time_copy_is_complete_when_the_first_batches_do_not_fit_into_one_response(here, other, capfd):
+    """Each log starts inside a batch. Most partitions get responses without records before they get that batch."""
+    topic, partitions = "crowded", range(8)
+    create_topic(other.direct, topic, len(partitions))
+    writer = producer(other.direct, linger_ms=1000)
+    written = [b"%100d" % offset for offset in range(60)]
+    for first in range(0, len(written), 5):
+        batch = written[first : first + 5]
+        deliver(writer, topic, [{"value": value, "partition": each} for each in partitions for value in batch])
+    with connected(other.direct) as client:
+        delete_records(client, {(topic, each): 8 for each in partitions})
+
+    code, said = copy_once(topic, here, other, capfd, "--set=fetch.response.max.bytes=1024")
+
+    assert code == 0, said
+    assert [values(here, topic, each) for each in partitions] == [written[8:]] * len(partitions)
 
 
 def test_one_time_copy_is_incomplete_when_a_topic_is_refused(here, other, capfd):
