@@ -30,6 +30,9 @@ def _kafka_python(bootstrap, group, topic, values, stop):
     with closing(kafka.KafkaConsumer(topic, bootstrap_servers=bootstrap, group_id=group)) as consumer:
         while not stop.is_set():
             values.extend(each.value for records in consumer.poll(100).values() for each in records)
+            # Version 3.0.13 forgets a rebalance that outlasts a `poll`, also on Kafka (docs/guides/clients.md).
+            if consumer._coordinator.rejoining:
+                consumer._coordinator.request_rejoin()
 
 
 def _aiokafka(bootstrap, group, topic, values, stop):
