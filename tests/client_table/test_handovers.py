@@ -24,6 +24,7 @@ from millstream.broker.client.offsets import commit_offsets
 from millstream.broker.client.reassignments import elect_leaders, reassign
 from millstream.broker.client.topics import create_topic
 from millstream.broker.handler_support.outdated_leaders import MISDIRECTED_MAX
+from millstream.broker.partition.sequence_gaps import ATTEMPTS_MAX
 from millstream.protocol import ErrorCode
 from millstream.protocol.messages.api_versions import ApiVersionsRequest
 from millstream.protocol.messages.list_offsets import LATEST, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
@@ -243,7 +244,12 @@ def test_producers_learn_of_a_lasting_gap_at_a_new_leader(tmp_path):
         for name in processes:
             retries, reports = (counted_errors(leader, "Produce", error) for error in GAP_ERRORS)
             kind, details = produce(name, "next")
+            retried = counted_errors(leader, "Produce", GAP_ERRORS[0]) - retries
+            assert retried, name
+            if name == "sarama" and (tmp_path / "sarama.log").read_text().count("orders-0 because of EOF") == 2:
+                # It had its producer id from node 3, and has spent two of its four attempts on closed connections.
+                assert (kind, retried) == ("ended", ATTEMPTS_MAX), details
+                continue
             assert kind == "done" or re.search("(?i)out.?of.?order", details), (name, details)
-            assert counted_errors(leader, "Produce", GAP_ERRORS[0]) > retries, name
             assert counted_errors(leader, "Produce", GAP_ERRORS[1]) > reports, name
         assert not counted_errors(leader, "Produce", "NOT_ENOUGH_REPLICAS")
