@@ -62,7 +62,7 @@ DESCRIPTORS_CHECK_S = 1.0
 REMOVAL_CHECK_S = 1.0
 # The shortest pause between compaction runs, so that log.cleaner.backoff.ms=0 does not keep the event loop busy.
 COMPACTION_PERIOD_S_MIN = 0.1
-# How long a test that applies retention waits for followers. It may have paused one.
+# How long a test that applies retention or compacts waits for other replicas. It may have paused one.
 FOLLOWERS_TIMEOUT_MS = 3_000
 # Logs checked for retention before the event loop serves requests again.
 LOGS_PER_STEP = 50
@@ -380,8 +380,20 @@ class Housekeeping:
                     if not is_allowed or not await self._compact_one(work):
                         return
 
+    async def compact_when_committed(self) -> None:
+        """Wait until the high watermarks reach the present ends of the logs, and compact everything. For tests.
+
+        A follower learns the high watermark later than the producer gets its acknowledgement."""
+        ends = {each: each.log.log_end_offset for each in self._partitions if each.log.config.compact}
+        with suppress(TimeoutError):
+            async with asyncio.timeout(FOLLOWERS_TIMEOUT_MS / 1000):
+                for partition, end_offset in ends.items():
+                    while partition.high_watermark < end_offset:
+                        await partition.readers.next_change()
+        await self.compact_everything()
+
     async def compact_everything(self) -> None:
-        """Compact all logs with `cleanup.policy=compact` up to their end, whether they are due or not. For tests."""
+        """Compact all logs with `cleanup.policy=compact` up to their high watermark, whether they are due or not."""
         async with self._compaction_lock:
             for log in list(self._logs.logs.values()):
                 if log.config.compact and log.is_open and (log.has_pending or log.active.size_bytes):

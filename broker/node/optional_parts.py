@@ -458,7 +458,7 @@ def build_fault_control(
     return FaultControl(
         config.test_control_directory or f"{config.data_directory}/test-control",
         config.node_id,
-        {"retention": housekeeping.apply_retention_everywhere, "compaction": housekeeping.compact_everything},
+        {"retention": housekeeping.apply_retention_everywhere, "compaction": housekeeping.compact_when_committed},
         lambda ms: share_partitions().pass_time(ms),
         reset_step,
     )
