@@ -381,9 +381,10 @@ class Housekeeping:
                         return
 
     async def compact_when_committed(self) -> None:
-        """Wait until the high watermarks reach the present ends of the logs, and compact everything. For tests.
+        """Wait until this node knows that its records are committed, and then run `compact_everything`. For tests.
 
-        A follower learns the high watermark later than the producer gets its acknowledgement."""
+        Compaction stops at the high watermark, and a follower learns that offset only after the producer has got its
+        acknowledgement. After `FOLLOWERS_TIMEOUT_MS`, the wait ends, and the uncommitted records are not compacted."""
         ends = {each: each.log.log_end_offset for each in self._partitions if each.log.config.compact}
         with suppress(TimeoutError):
             async with asyncio.timeout(FOLLOWERS_TIMEOUT_MS / 1000):
