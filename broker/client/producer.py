@@ -1,4 +1,4 @@
-"""Producer for one topic: batching, partitioning like Kafka's Java client, and retries.
+"""Producer for one topic: batching, partitioning, and retries.
 
 With acks=all it is an idempotent producer, if the broker supports that: a retry then never writes records twice.
 
@@ -16,13 +16,13 @@ from typing import NamedTuple
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import ClientError, TimedOut, Unreachable, check
+from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.requests import produce_request
 from millstream.broker.client.retention import RetentionCheck
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from millstream.protocol.messages.produce import ACKS_ALL, PartitionProduceResponse, ProduceResponse
 from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
-from millstream.protocol.partitioner import partition_of
 from millstream.protocol.records import Compression, Header, Record, build_batch
 
 # The last Produce version that names topics. Later ones identify them by id.
@@ -70,6 +70,8 @@ class _BatchLimit(NamedTuple):
 class Producer:
     """Collects records in batches. `flush` sends them and waits for the acknowledgements.
 
+    Ask `PartitionerCheck` and `RetentionCheck` before you add the records of a user.
+
     With `compresses_too_large`, a record that the topic refuses for its size is sent again with compression.
     `warn` gets a sentence about the first record that is older than the topic's retention.
     `collected_count_max` limits the memory for small records. It does not change their partitions."""
@@ -82,6 +84,7 @@ class Producer:
         acks: int = ACKS_ALL,
         compression: Compression = Compression.NONE,
         partition: int | None = None,
+        partitioner: Partitioner = Partitioner.JAVA,
         compresses_too_large: bool = False,
         warn: Callable[[str], None] | None = None,
         collected_count_max: int | None = None,
@@ -100,6 +103,7 @@ class Producer:
         self._max_version = PRODUCE_BY_NAME_MAX_VERSION if found.topic_id == NO_TOPIC_ID else None
         self._partitions = known if partition is None else [partition]
         self._has_fixed_partition = partition is not None
+        self._partitioner = partitioner
         self._sticky_partition = 0
         self._collected: dict[int, list[_Collected]] = {}
         self._collected_bytes = 0
@@ -204,7 +208,7 @@ class Producer:
     def _partition_of(self, key: bytes | None) -> int:
         if key is None:
             return self._partitions[self._sticky_partition % len(self._partitions)]
-        return self._partitions[partition_of(key, len(self._partitions))]
+        return self._partitions[self._partitioner.partition_of(key, len(self._partitions))]
 
     def _next_batch(self, partition: int) -> list[_Collected]:
         collected = self._collected[partition]

@@ -1,4 +1,4 @@
-"""Warnings about records that are older than their topic's retention when they are written or copied.
+"""Finds records that are older than their topic's retention when they are written or copied.
 
 Retention goes by the timestamps of records, and not by their arrival. So it can delete a copy within minutes.
 """
@@ -6,7 +6,7 @@ Retention goes by the timestamps of records, and not by their arrival. So it can
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
@@ -26,27 +26,45 @@ class RetentionCheck:
     def __init__(self, client: Client, topic: str) -> None:
         self._client, self._topic = client, topic
         self._kept_from_ms: int | None = None
-        self._warning = old_records_warning([topic])
+        self._refusal = old_timestamp_refusal(topic)
+        self._has_warned = False
+
+    def refusal(self, timestamp: int) -> str:
+        """Why a record with this timestamp must not be written, and how to keep it. "" if retention keeps it."""
+        if self._kept_from_ms is None:
+            self._kept_from_ms = self._read()
+        return self._refusal if 0 <= timestamp < self._kept_from_ms else ""
 
     def warning(self, timestamp: int) -> str:
         """A sentence for the first record that is too old, and "" for all others."""
-        if self._kept_from_ms is None:
-            self._kept_from_ms = self._read()
-        if not 0 <= timestamp < self._kept_from_ms:
+        if self._has_warned or not self.refusal(timestamp):
             return ""
-        self._kept_from_ms = 0
-        return self._warning
+        self._has_warned = True
+        return old_records_warning([self._topic])
 
     def _read(self) -> int:
         try:
             settings = _settings(self._client, [self._topic]).get(self._topic, {})
         except (ClientError, KafkaError):
-            self._warning = (
-                f"records are older than the default retention, and retention.ms of {self._topic} cannot be read. "
-                "Retention may delete them within minutes"
+            self._refusal = (
+                f"the timestamp is older than the default retention, and retention.ms of {self._topic} cannot be read, "
+                "so the record could be deleted within minutes. Ask for DESCRIBE_CONFIGS on the topic, or remove the "
+                "timestamps"
             )
             return _now_ms() - DEFAULT_RETENTION_MS
-        return 0 if settings.get(TIMESTAMP_TYPE) == "LogAppendTime" else kept_from_ms(settings, _now_ms())
+        return oldest_writable_ms(settings, _now_ms())
+
+
+def oldest_writable_ms(settings: Mapping[str, str | None], now_ms: int) -> int:
+    """The oldest timestamp that a new record may have in a topic with these settings. 0 if any will do."""
+    return 0 if (settings.get(TIMESTAMP_TYPE) or "").strip() == "LogAppendTime" else kept_from_ms(settings, now_ms)
+
+
+def old_timestamp_refusal(topic: str) -> str:
+    return (
+        f"the timestamp is older than retention.ms of {topic}, so the record would be deleted within minutes. Remove "
+        f"the timestamps, or first run `millstream configs alter topic {topic} --set retention.ms=-1`"
+    )
 
 
 def stored_records_warning(client: Client, topics: Sequence[str]) -> str:
@@ -84,10 +102,10 @@ def _settings(client: Client, topics: Sequence[str]) -> dict[str, dict[str, str]
     return {topic: {name: each.value or "" for name, each in configs.items()} for topic, configs in described.items()}
 
 
-def kept_from_ms(settings: dict[str, str], now_ms: int) -> int:
+def kept_from_ms(settings: Mapping[str, str | None], now_ms: int) -> int:
     """The oldest timestamp that retention keeps. 0 if records never expire."""
-    retention = settings.get(RETENTION, "")
-    return max(0, now_ms - int(retention)) if retention.isdecimal() and "delete" in settings.get(POLICY, "") else 0
+    retention, policy = (settings.get(RETENTION) or "").strip(), settings.get(POLICY, "delete") or ""
+    return max(0, now_ms - int(retention)) if retention.isdecimal() and "delete" in policy else 0
 
 
 def _now_ms() -> int:
