@@ -20,11 +20,11 @@ class Decoded(NamedTuple):
     number_type: NumberType | None = None
 
 
-# Decodes the key or the value. Returns None for data without a schema.
-Decode = Callable[[Record, Literal["key", "value"]], Decoded | None]
+# Decodes the key or the value of a record of a topic. Returns None for data without a schema.
+Decode = Callable[[str, Record, Literal["key", "value"]], Decoded | None]
 
 
-def no_schema(record: Record, side: str) -> None:
+def no_schema(topic: str, record: Record, side: str) -> None:
     """The `Decode` function to use if there is no schema registry. It decodes nothing and returns None."""
 
 
@@ -32,20 +32,20 @@ def record_line(topic: str, partition: int, record: Record, decode: Decode) -> s
     """A record as one line of JSON: its topic, its partition and the fields of `record_object`.
 
     Numbers in keys and values with a schema are written with all their digits, without rounding to a float."""
-    fields = {"topic": topic, "partition": partition, **record_object(record, decode)}
+    fields = {"topic": topic, "partition": partition, **record_object(record, decode, topic)}
     has_schema = "value_schema" in fields or "key_schema" in fields
     return write_exactly(fields) if has_schema else json.dumps(fields, ensure_ascii=False)
 
 
-def record_object(record: Record, decode: Decode = no_schema) -> dict[str, Any]:
+def record_object(record: Record, decode: Decode = no_schema, topic: str = "") -> dict[str, Any]:
     """A record as a JSON object. Bytes that are not UTF-8 are encoded in base64, in `key_base64` or `value_base64`.
 
     Data with a schema is JSON instead of text, and `key_schema` or `value_schema` has the id of the schema. If such
     data decodes to null, `key_is_encoded_null` or `value_is_encoded_null` is set. This distinguishes it from a record
     that has no key or no value. A number has its type in `key_number_type` or `value_number_type`."""
     fields: dict[str, Any] = {"offset": record.offset, "timestamp": record.timestamp}
-    fields |= _decoded_fields("key", decode(record, "key")) or plain_field("key", record.key)
-    fields |= _decoded_fields("value", decode(record, "value")) or plain_field("value", record.value)
+    fields |= _decoded_fields("key", decode(topic, record, "key")) or plain_field("key", record.key)
+    fields |= _decoded_fields("value", decode(topic, record, "value")) or plain_field("value", record.value)
     fields["headers"] = [{"key": name, **plain_field("value", value)} for name, value in record.headers]
     return fields
 

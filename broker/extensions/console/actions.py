@@ -125,7 +125,7 @@ async def _change_topic(
             partition, offset = await send_message(visitor, topic, form, warn)
             return address("topics", name, partition=partition, offset=offset, count=1) + "#messages"
         case "lines":
-            encoders = await line_encoders(visitor, form)
+            encoders = await line_encoders(visitor, topic.name, form)
             await pages.line_sender.send(visitor, topic, form, encoders, warn)
             return address("topics", name) + "#messages"
         case "copies":

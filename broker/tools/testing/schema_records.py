@@ -107,7 +107,7 @@ def decode_records(registry: RegistryClient, topic: str, records: Sequence[Store
         content = data_of(record, side)
         if (data := framed(content, record.headers, side)) is None:
             return content
-        schemas = {} if data.schema in unknown else result_of(cache.load([data.schema]))
+        schemas = {} if data.schema in unknown else result_of(cache.load(topic, [data.schema]))
         if not schemas:
             unknown.add(data.schema)
             if side == "key" and not data.is_in_header:

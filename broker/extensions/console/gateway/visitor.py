@@ -19,7 +19,7 @@ from millstream.broker.extensions.console.gateway.permissions import Permissions
 from millstream.broker.extensions.console.gateway.quotas import OVERDRAFT_BYTES_MAX, Allowance, Throttles, Usage
 from millstream.broker.extensions.console.gateway.view import ClusterView
 from millstream.broker.extensions.schemas.values.decoding import RefusedSchemas, SchemaCache, Schemas
-from millstream.broker.extensions.schemas.values.framing import SchemaName
+from millstream.broker.extensions.schemas.values.framing import SchemaUse
 from millstream.broker.extensions.schemas.values.schemas import AskRegistry
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.calls import call
@@ -139,9 +139,9 @@ class _CheckedSchemas(SchemaCache):
         self._shared = shared
         self._permissions = permissions
 
-    async def load(self, names: Iterable[SchemaName]) -> Schemas:
+    async def load(self, topic: str, names: Iterable[SchemaUse]) -> Schemas:
         if self._permissions.may(READ_TOPIC, SCHEMAS):
-            return await self._shared.load(names)
+            return await self._shared.load(topic, names)
         return RefusedSchemas.fromkeys(names)
 
 

@@ -49,6 +49,7 @@ from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
 from millstream.protocol.messages.share_groups import DescribeShareGroupOffsetsResponse
+from millstream.protocol.records import Record
 
 FAILED_SHOWN = 50
 # How many failed jobs one click gives back. The rest needs another click.
@@ -142,8 +143,10 @@ class Redriver:
         if not view.has_more_failed and time.monotonic() > ends_s:
             view.has_more_failed = True
             view.notes.append(f"There may be more failed jobs: {view.dead_letters} could not be read to its end.")
-        records = [letter.record for letter in letters[:FAILED_SHOWN]]
-        known = await visitor.schemas.load(schema_names(records))
+        records: dict[str, list[Record]] = {}
+        for letter in letters[:FAILED_SHOWN]:
+            records.setdefault(letter.source[0], []).append(letter.record)
+        known = {topic: await visitor.schemas.load(topic, schema_names(each)) for topic, each in records.items()}
 
         def present() -> list[FailedJob]:
             return [
@@ -154,8 +157,8 @@ class Redriver:
                     letter.delivery_count,
                     letter.reason,
                     letter.record.timestamp,
-                    read_side(letter.record, "key", Format.AUTO, CHARACTERS_MAX, known),
-                    read_side(letter.record, "value", Format.AUTO, CHARACTERS_MAX, known),
+                    read_side(letter.record, "key", Format.AUTO, CHARACTERS_MAX, known[letter.source[0]]),
+                    read_side(letter.record, "value", Format.AUTO, CHARACTERS_MAX, known[letter.source[0]]),
                 )
                 for letter in letters[:FAILED_SHOWN]
             ]

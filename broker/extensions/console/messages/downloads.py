@@ -40,7 +40,7 @@ def _json_line(topic: str, message: Message) -> str:
         for side, content in (("key", message.key), ("value", message.value))
         if content.schema is not None and content.text is not None
     }
-    return record_line(topic, message.partition, message.record, lambda _, side: decoded.get(side)) + "\n"
+    return record_line(topic, message.partition, message.record, lambda _topic, _record, side: decoded.get(side)) + "\n"
 
 
 def _one_line(document: str) -> str:

@@ -9,7 +9,7 @@ from enum import StrEnum
 from millstream.broker.client.consumer import AbortedRecords
 from millstream.broker.extensions.console.messages.condition import Condition, Selector
 from millstream.broker.extensions.schemas.values.decoding import Schemas
-from millstream.broker.extensions.schemas.values.framing import SchemaName, schema_names
+from millstream.broker.extensions.schemas.values.framing import SchemaUse, schema_names
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.fetch import AbortedTransaction
 from millstream.protocol.records import (
@@ -78,7 +78,7 @@ class Part:
     size_bytes: int
     found: list[FoundRecord] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
-    schema_ids: set[SchemaName] = field(default_factory=set)
+    schema_ids: set[SchemaUse] = field(default_factory=set)
     examined: int = 0
     first_ms: int | None = None
     last_ms: int | None = None

@@ -35,7 +35,7 @@ from millstream.broker.extensions.console.messages.positions import Positions, p
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.schemas.values.decoding import Reasons, SchemaCache, Schemas
 from millstream.broker.extensions.schemas.values.exact_key import ExactKey
-from millstream.broker.extensions.schemas.values.framing import SchemaName, schema_names
+from millstream.broker.extensions.schemas.values.framing import SchemaUse, schema_names
 from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
@@ -193,7 +193,7 @@ async def read_messages(
     if query.is_download and size_bytes > DOWNLOAD_BYTES_MAX:
         reason = f"these messages have {size_text(size_bytes)}. Show fewer of them, and download those"
         raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, reason)
-    known = await schemas.load(schema_names(each.record for each in shown))
+    known = await schemas.load(topic.name, schema_names(each.record for each in shown))
     return await asyncio.to_thread(reading.result, shown, known)
 
 
@@ -360,7 +360,7 @@ class _Reading:
         if fetched is None:
             scan.is_lost = True
             return None
-        part = await self._search.find(fetched, scan.partition, first, end, count_max)
+        part = await self._search.find(self._client.topic.name, fetched, scan.partition, first, end, count_max)
         self._bytes_left -= part.size_bytes
         self._found_bytes_left -= sum([each.size_bytes for each in part.found])
         self._examined += part.examined
@@ -422,9 +422,11 @@ class Search:
         self._query = query
         self._cache = schemas
         self._schemas: Schemas = {}
-        self._requested: set[SchemaName] = set()
+        self._requested: set[SchemaUse] = set()
 
-    async def find(self, fetched: Fetched, partition: int, first: int, end: int, count_max: int | None = None) -> Part:
+    async def find(
+        self, topic: str, fetched: Fetched, partition: int, first: int, end: int, count_max: int | None = None
+    ) -> Part:
         while True:
             selection = Selection(self._query.condition, self._query.is_committed_only, self._schemas)
             part = await asyncio.to_thread(find_records, fetched, partition, first, end, selection, count_max)
@@ -432,7 +434,7 @@ class Search:
             if not missing:
                 return part
             self._requested |= missing
-            loaded = await self._cache.load(missing)
+            loaded = await self._cache.load(topic, missing)
             if not any(loaded.values()):
                 return part
             self._schemas = {**self._schemas, **loaded}

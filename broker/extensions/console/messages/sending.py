@@ -101,7 +101,7 @@ async def new_message(visitor: Visitor, topic: TopicImage, parameters: Mapping[s
     if partition is None or offset is None:
         return view
     record = await _existing(visitor, topic, partition, offset)
-    schemas = await visitor.schemas.load(schema_names([record]))
+    schemas = await visitor.schemas.load(topic.name, schema_names([record]))
     (key, view.key_format), (value, view.value_format) = [
         await asyncio.to_thread(_typeable, record, side, schemas) for side in SIDES
     ]
@@ -129,7 +129,7 @@ async def _find_schemas(view: NewMessage, ask: AskRegistry) -> None:
     names = await ask("/subjects", "") or []
     own = {part: f"{view.topic}-{part}" for part in ("key", "value")}
     for part, subject in own.items():
-        latest = await ask(f"/subjects/{quote(subject, safe='')}/versions/latest", "") if subject in names else None
+        latest = await ask(f"/subjects/{quote(subject, safe='')}/versions/latest", "")
         if latest is not None:
             view.schemas[subject] = latest["schema"]
             setattr(view, f"{part}_format", SUBJECT + subject)
@@ -258,13 +258,13 @@ async def send_message(visitor: Visitor, topic: TopicImage, form: Form, warn: Wa
     key: bytes | None
     value = None
     matching = MatchingTime(WORKER_S_MAX)
-    key, key_header = await _content(visitor, form, "key", warn, matching)
+    key, key_header = await _content(visitor, topic.name, form, "key", warn, matching)
     if key_header is not None:
         headers = with_schema_header(headers, "key", key_header)
     elif not key and not is_checked(form, "keeps_empty_key"):
         key = None
     if not is_checked(form, "is_null"):
-        value, value_header = await _content(visitor, form, "value", warn, matching)
+        value, value_header = await _content(visitor, topic.name, form, "value", warn, matching)
         if value_header is not None:
             headers = with_schema_header(headers, "value", value_header)
     elif form.get("value"):
@@ -320,7 +320,7 @@ async def _produce(
 
 
 async def _content(
-    visitor: Visitor, form: Form, name: Side, warn: Warn, matching: MatchingTime
+    visitor: Visitor, topic: str, form: Form, name: Side, warn: Warn, matching: MatchingTime
 ) -> tuple[bytes, bytes | None]:
     """The bytes of the key or value in the form, and the value of the header that names its schema, or None."""
     # Browsers send line breaks as CR LF.
@@ -338,7 +338,7 @@ async def _content(
     if name == "key" and not text:
         return b"", None
     try:
-        encoder = await _find_encoder(visitor, written_as, matching)
+        encoder = await _find_encoder(visitor, written_as, f"{topic}-{name}", matching)
         text.encode()  # raises a ValueError if the form had bytes that are not UTF-8
         encoded = await asyncio.to_thread(encoder.encode_text, text, DoubtReport(name, warn))
     except ValueError as error:
@@ -346,12 +346,12 @@ async def _content(
     return (encoded.data, encoded.header()) if written_as.startswith(GUID) else (encoded.with_prefix(), None)
 
 
-async def _find_encoder(visitor: Visitor, written_as: str, matching: MatchingTime) -> Encoder:
-    """The encoder for the schema that `written_as` names. Raises ValueError if it cannot be used."""
+async def _find_encoder(visitor: Visitor, written_as: str, subject: str, matching: MatchingTime) -> Encoder:
+    """The encoder for the schema that `written_as` names. `subject` gives an id its context. Raises ValueError."""
     wanted, ask = _wanted_schema(written_as), visitor.registry_to_read()
     if ask is None:
         raise ValueError("this cluster has no schema registry (schema.registry.enable)")
-    schema = await find_schema(ask, wanted)
+    schema = await find_schema(ask, wanted, subject)
     if schema is None:
         raise ValueError(f"there is no {'subject' if isinstance(wanted, str) else 'schema'} {wanted}")
     loop = asyncio.get_running_loop()
@@ -383,17 +383,17 @@ def _wanted_schema(written_as: str) -> str | SchemaName:
     raise ValueError(f"{written_as} is no format. Use text, hex, schema:SUBJECT or id:NUMBER, or guid:GUID")
 
 
-async def line_encoders(visitor: Visitor, form: Form) -> Encoders:
+async def line_encoders(visitor: Visitor, topic: str, form: Form) -> Encoders:
     """The encoders for sending many messages at once.
 
     The fields are `key_format` and `value_format`: text or a schema."""
     matching = MatchingTime(WORKER_S_MAX)
 
-    async def encoder(name: str) -> Encoder | None:
-        written_as = form.get(name) or TEXT
+    async def encoder(side: Side) -> Encoder | None:
+        written_as = form.get(f"{side}_format") or TEXT
         try:
-            return None if written_as == TEXT else await _find_encoder(visitor, written_as, matching)
+            return None if written_as == TEXT else await _find_encoder(visitor, written_as, f"{topic}-{side}", matching)
         except ValueError as error:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent: {error}") from None
 
-    return Encoders(await encoder("key_format"), await encoder("value_format"))
+    return Encoders(await encoder("key"), await encoder("value"))

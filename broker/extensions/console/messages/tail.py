@@ -69,7 +69,7 @@ async def follow(
             skipped += left_out
             idle = 0 if found or left_out else idle + 1
             if not idle:
-                known = await schemas.load(schema_names(each.record for each in found))
+                known = await schemas.load(topic.name, schema_names(each.record for each in found))
                 yield await asyncio.to_thread(
                     _event, topic.name, found, query, skipped, known, positions_text(positions)
                 )
@@ -111,7 +111,7 @@ async def _new_messages(
             fetched = await client.fetch(partition, first)
             if fetched is None or not fetched.data:
                 break
-            part = await search.find(fetched, partition, first, end)
+            part = await search.find(client.topic.name, fetched, partition, first, end)
             kept = _newest(found + part.found, bytes_max)
             found, skipped = kept, skipped + len(found) + len(part.found) - len(kept)
             first = part.next_offset

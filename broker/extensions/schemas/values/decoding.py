@@ -16,8 +16,8 @@ from typing import NamedTuple
 import msgspec
 
 from millstream.broker.extensions.schemas.model_cache import CACHE_BYTES_MAX, ModelCache
-from millstream.broker.extensions.schemas.values.framing import Framed, SchemaName, Side
-from millstream.broker.extensions.schemas.values.schemas import AskRegistry, ValueSchema, find_schema, require_packages
+from millstream.broker.extensions.schemas.values.framing import Framed, SchemaUse, Side
+from millstream.broker.extensions.schemas.values.schemas import AskRegistry, ValueSchema, find_used, require_packages
 from millstream.protocol.records.varint import encode_varint
 
 # How many schemas are requested from the registry at once. Data without schemas can seem to name thousands of them.
@@ -71,11 +71,11 @@ class Decoder:
             raise ValueError(f"they name the schema {self.schema.id}, but {error}") from None
 
 
-# The decoders by schema id or GUID. Every value is None if the cluster has no registry.
-Schemas = Mapping[SchemaName, Decoder | None]
+# The decoders for the records of one topic. Every value is None if the cluster has no registry.
+Schemas = Mapping[SchemaUse, Decoder | None]
 
 
-class RefusedSchemas(dict[SchemaName, None]):
+class RefusedSchemas(dict[SchemaUse, None]):
     """The `Schemas` of a user who may not read the registry."""
 
 
@@ -89,40 +89,44 @@ class SchemaCache:
     ) -> None:
         self._ask = ask
         self._timeout_s = timeout_s
-        self._decoders = ModelCache[SchemaName, Decoder](bytes_max)
+        self._decoders = ModelCache[tuple[str, SchemaUse], Decoder](bytes_max)
 
-    async def load(self, names: Iterable[SchemaName]) -> Schemas:
-        """The decoders for these schema ids or GUIDs. A schema that was not found has no entry in the result."""
+    async def load(self, topic: str, names: Iterable[SchemaUse]) -> Schemas:
+        """The decoders for these schemas of a topic. A schema that was not found has no entry in the result."""
         if self._ask is None:
             return dict.fromkeys(names)
-        found: dict[SchemaName, Decoder] = {}
+        found: dict[SchemaUse, Decoder] = {}
         if self._timeout_s is None:
-            await self._find(names, self._ask, found)
+            await self._find(topic, names, self._ask, found)
             return found
         # Imported here, because commands run without an event loop and never get this far.
         import asyncio
 
         with suppress(TimeoutError):
             async with asyncio.timeout(self._timeout_s):
-                await self._find(names, self._ask, found)
+                await self._find(topic, names, self._ask, found)
         return found
 
-    async def _find(self, names: Iterable[SchemaName], ask: AskRegistry, found: dict[SchemaName, Decoder]) -> None:
+    async def _find(
+        self, topic: str, names: Iterable[SchemaUse], ask: AskRegistry, found: dict[SchemaUse, Decoder]
+    ) -> None:
         missing = []
         for name in names:
-            decoder = self._decoders.get(name)
+            decoder = self._decoders.get((topic, name))
             # Load a schema again if it had a problem, which may be temporary, such as a missing reference.
             if decoder is None or decoder.problem is not None:
                 missing.append(name)
             else:
                 found[name] = decoder
         # Request small ids first. Large ones mostly come from data without a schema that only seems to have an id.
-        missing.sort(key=lambda name: name if isinstance(name, int) else 0)
+        missing.sort(key=lambda use: use.name if isinstance(use.name, int) else 0)
         for name in missing[:REQUESTED_MAX]:
-            schema = await find_schema(ask, name)
+            schema = await find_used(ask, topic, name)
             if schema is not None:
                 found[name] = Decoder(schema)
-                self._decoders.put(name, found[name], [schema.text, schema.source, *schema.references.values()])
+                self._decoders.put(
+                    (topic, name), found[name], [schema.text, schema.source, *schema.references.values()]
+                )
 
 
 class Outcome(NamedTuple):
@@ -147,7 +151,7 @@ def decode(data: Framed, side: Side, schemas: Schemas) -> Outcome:
             note = reading.loss and f"Some {side}s with the schema {decoder.schema.id} {reading.loss}."
             return Outcome(decoder.schema, reading, note)
     elif data.schema not in schemas:
-        reason = f"they seem to name the schema {data.schema}, which the registry does not have or did not send"
+        reason = f"they seem to name the schema {data.schema.name}, which the registry does not have or did not send"
     elif side == "key" and not data.is_in_header:
         return Outcome()  # no note: the key is probably a binary number that starts with a zero byte
     elif isinstance(schemas, RefusedSchemas):

@@ -18,7 +18,7 @@ import msgspec
 
 from millstream.broker.client.number_types import NumberType
 from millstream.broker.extensions.schemas.values.encoding import Encoder
-from millstream.broker.extensions.schemas.values.framing import SchemaName, framed
+from millstream.broker.extensions.schemas.values.framing import SchemaUse, framed
 from millstream.broker.extensions.schemas.values.schemas import ValueSchema
 from millstream.broker.limited_patterns import WORKER_S_MAX, MatchingTime
 from millstream.protocol.records import Record
@@ -27,17 +27,19 @@ from millstream.protocol.records import Record
 PROBLEMS_MAX = 3
 
 # Returns None for an unknown schema.
-FindSchema = Callable[[SchemaName], ValueSchema | None]
+FindSchema = Callable[[SchemaUse], ValueSchema | None]
 
 
 class ExactKey:
-    """One key as a user has typed it. `problems` has sentences about schemas with which no record can have it."""
+    """One key as a user has typed it, for one topic.
+
+    `problems` has sentences about schemas with which no record can have it."""
 
     def __init__(self, text: str, number_type: NumberType | None = None) -> None:
         """Raises ValueError, whose message has no subject, if `text` is not a number of that type."""
         self._text = text
         self._data = text.encode("utf-8", "surrogateescape") if number_type is None else number_type.write(text)
-        self._tests: dict[SchemaName, Callable[[bytes], bool]] = {}
+        self._tests: dict[SchemaUse, Callable[[bytes], bool]] = {}
         self._matching = MatchingTime(WORKER_S_MAX)
         self.can_have_schema = number_type is None
         self.problems: list[str] = []

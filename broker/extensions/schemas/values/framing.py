@@ -28,10 +28,19 @@ _ID, _GUID = b"\0", b"\1"
 _ID_END, _GUID_END = 5, 17
 
 
+class SchemaUse(NamedTuple):
+    """A schema as the keys or the values of one topic name it.
+
+    Each context of a registry has its own ids, so only the subject TOPIC-key or TOPIC-value says which is meant."""
+
+    side: Side
+    name: SchemaName
+
+
 class Framed(NamedTuple):
     """A key or value, split into the id or GUID of its schema and the `payload` that follows it."""
 
-    schema: SchemaName
+    schema: SchemaUse
     payload: bytes
     is_in_header: bool
 
@@ -48,11 +57,11 @@ def framed(data: bytes | None, headers: Sequence[Header], side: Side) -> Framed 
         return None
     header = schema_header(headers, side)
     if header is not None and header.startswith(_GUID) and len(header) >= _GUID_END:
-        return Framed(UUID(bytes=header[1:_GUID_END]), header[_GUID_END:] + data, True)
+        return Framed(SchemaUse(side, UUID(bytes=header[1:_GUID_END])), header[_GUID_END:] + data, True)
     if header is not None and (number := _id(header)):
-        return Framed(number, header[_ID_END:] + data, True)
+        return Framed(SchemaUse(side, number), header[_ID_END:] + data, True)
     number = _id(data)
-    return Framed(number, data[_ID_END:], False) if number else None
+    return Framed(SchemaUse(side, number), data[_ID_END:], False) if number else None
 
 
 def schema_header(headers: Sequence[Header], side: Side) -> bytes | None:
@@ -68,7 +77,7 @@ def _id(data: bytes) -> int:
     return int.from_bytes(data[1:_ID_END], "big") if data.startswith(_ID) and len(data) >= _ID_END else 0
 
 
-def schema_names(records: Iterable[Record], sides: Sequence[Side] = SIDES) -> set[SchemaName]:
+def schema_names(records: Iterable[Record], sides: Sequence[Side] = SIDES) -> set[SchemaUse]:
     found = (framed(data_of(record, side), record.headers, side) for record in records for side in sides)
     return {each.schema for each in found if each is not None}
 

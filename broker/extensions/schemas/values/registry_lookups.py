@@ -15,12 +15,16 @@ T = TypeVar("T")
 def asking(registry: RegistryClient) -> AskRegistry:
     async def ask(path: str, query: str) -> Any:
         try:
-            return registry.get(f"{path}?{query}" if query else path)
+            found = registry.get(f"{path}?{query}" if query else path)
         except RegistryRefused as error:
             # The registry cannot give this schema in the requested format. That must not stop the reading of others.
             if error.code == INVALID_SCHEMA:
                 return None
             raise
+        # Within a context, Confluent's registry finds an id only for a subject that has it.
+        if found is None and query.startswith("subject="):
+            return await ask(path, query.partition("&")[2])
+        return found
 
     return ask
 

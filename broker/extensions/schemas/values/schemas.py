@@ -6,16 +6,16 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from importlib.util import find_spec
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 from uuid import UUID
 
-from millstream.broker.extensions.schemas.subjects import qualified
-from millstream.broker.extensions.schemas.values.framing import SchemaName
+from millstream.broker.extensions.schemas.subjects import DEFAULT_CONTEXT, prefix_of, qualified
+from millstream.broker.extensions.schemas.values.framing import SchemaName, SchemaUse
 from millstream.broker.installation import how_to_install_extra
 
 # Limit of the direct and indirect references of a schema.
 REFERENCES_MAX = 100
-_SERIALIZED = "format=serialized"
+_SERIALIZED = {"format": "serialized"}
 _PACKAGES = {"google.protobuf": "protobuf", "grpc_tools": "grpcio-tools"}
 
 # Sends a GET request with (path, query) to the registry, and returns the parsed JSON. Returns None if the registry has
@@ -40,32 +40,41 @@ class ValueSchema:
     source: str = ""
 
 
-async def find_schema(ask: AskRegistry, wanted: str | SchemaName) -> ValueSchema | None:
-    """The latest version of a subject, or the schema with an id or GUID. None if there is none."""
+async def find_schema(ask: AskRegistry, wanted: str | SchemaName, subject: str = "") -> ValueSchema | None:
+    """The latest version of a subject, or the schema with an id or GUID. None if there is none.
+
+    An id is looked up in the context in which `subject` has it, as Confluent's deserializers do."""
     if isinstance(wanted, str):
         path = f"/subjects/{quote(wanted, safe='')}/versions/latest"
     else:
         path = f"/schemas/{'ids' if isinstance(wanted, int) else 'guids'}/{wanted}"
-    found = await ask(path, "")
+    hint = {"subject": subject} if subject and isinstance(wanted, int) else {}
+    found = await ask(path, urlencode(hint))
     if found is None:
         return None
     kind, form, source = found.get("schemaType", "AVRO"), "", ""
-    if kind == "PROTOBUF" and (serialized := await ask(path, _SERIALIZED)) is not None:
-        found, form, source = serialized, _SERIALIZED, found["schema"]
+    if kind == "PROTOBUF" and (serialized := await ask(path, urlencode(hint | _SERIALIZED))) is not None:
+        found, form, source = serialized, urlencode(_SERIALIZED), found["schema"]
     if isinstance(wanted, UUID):
         places = await ask(f"{path}/ids", "")
         if not places:
             return None
-        found = {**found, "guid": str(wanted), "id": places[0]["id"]}
+        context = prefix_of(places[0].get("context", DEFAULT_CONTEXT))
+        found = {**found, "guid": str(wanted), "id": places[0]["id"], "subject": context}
     number = wanted if isinstance(wanted, int) else int(found["id"])
     guid = UUID(found["guid"]) if found.get("guid") else None
     return ValueSchema(number, guid, kind, found["schema"], await find_references(found, ask, form), source)
 
 
+async def find_used(ask: AskRegistry, topic: str, use: SchemaUse) -> ValueSchema | None:
+    return await find_schema(ask, use.name, f"{topic}-{use.side}")
+
+
 async def find_version(ask: AskRegistry, subject: str, number: int) -> ValueSchema | None:
     """The schema with this id, if it is a version of the subject."""
-    subjects = await ask(f"/schemas/ids/{number}/subjects", "")
-    return await find_schema(ask, number) if subject in (subjects or ()) else None
+    subjects = await ask(f"/schemas/ids/{number}/subjects", urlencode({"subject": subject})) or ()
+    is_version = any(qualified(subject, each) == each for each in subjects)
+    return await find_schema(ask, number, subject) if is_version else None
 
 
 async def find_references(schema: Mapping[str, Any], ask: AskRegistry, form: str = "") -> dict[str, str]:

@@ -234,13 +234,13 @@ def _with_numbers(decode: Decode, types: Mapping[Side, NumberType | None]) -> De
         return decode
     say_once = cache(say)
 
-    def read(record: Record, side: Side) -> Decoded | None:
+    def read(topic: str, record: Record, side: Side) -> Decoded | None:
         kind, data = types[side], data_of(record, side)
         if kind is not None and data is not None:
             if (text := kind.read(data)) is not None:
                 return Decoded(None, text, kind)
             say_once(kind.mismatch(side))
-        return decode(record, side)
+        return decode(topic, record, side)
 
     return read
 
@@ -249,7 +249,7 @@ def _hinting_at_registry() -> Decode:
     """Decodes nothing, but names the option at the first value that seems to have a schema."""
     say_once = cache(say)
 
-    def hint(record: Record, side: Side) -> None:
+    def hint(topic: str, record: Record, side: Side) -> None:
         if side == "value" and framed(record.value, record.headers, side) is not None:
             say_once("Note: some values seem to have a schema. To see them as JSON, add --schema-registry URL.")
 
@@ -308,7 +308,7 @@ class _Printer:
         with progress_bar("Consuming", total=total) if total else nullcontext(_no_progress) as advance:
             for (topic, partition), records in batches:
                 advance(len(records))
-                found = records if self._search is None else self._search.select(records)
+                found = records if self._search is None else self._search.select(topic, records)
                 if not found:
                     continue
                 taken = found if limit is None else found[: limit - self.count]

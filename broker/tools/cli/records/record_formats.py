@@ -131,7 +131,7 @@ def _fields(properties: Properties, decode: Decode, style: Style, *, for_termina
 
         def field(topic: str, partition: int, record: Record) -> bytes:
             data = record.key if side == "key" else record.value
-            if decoded := decode(record, side):
+            if decoded := decode(topic, record, side):
                 text = decoded.text.encode("utf-8", "surrogatepass")
             elif data is None:
                 return null
@@ -233,9 +233,9 @@ def _size(data: bytes | None) -> bytes:
 def _full(topic: str, partition: int, record: Record, decode: Decode) -> bytes:
     parts = [f"{topic}-{partition} @{record.offset}", _time(record.timestamp)]
     if record.key is not None:
-        parts.append(f"key={_text(record.key, decode(record, 'key'))}")
+        parts.append(f"key={_text(record.key, decode(topic, record, 'key'))}")
     parts += [f"{name}:{'-' if value is None else _text(value)}" for name, value in record.headers]
-    parts.append("null" if record.value is None else _text(record.value, decode(record, "value")))
+    parts.append("null" if record.value is None else _text(record.value, decode(topic, record, "value")))
     return plain_text("  ".join(parts)).encode()
 
 

@@ -16,9 +16,9 @@ from millstream.broker.extensions.schemas.values.decoding import (
     decode,
 )
 from millstream.broker.extensions.schemas.values.encoding import Encoder
-from millstream.broker.extensions.schemas.values.framing import SchemaName, Side, data_of, framed
+from millstream.broker.extensions.schemas.values.framing import SchemaUse, Side, data_of, framed
 from millstream.broker.extensions.schemas.values.registry_lookups import asking, result_of
-from millstream.broker.extensions.schemas.values.schemas import find_schema, find_version, require_packages
+from millstream.broker.extensions.schemas.values.schemas import find_schema, find_used, find_version, require_packages
 from millstream.broker.tools.cli.output import say, visible_json
 from millstream.protocol.records import Record
 
@@ -32,19 +32,19 @@ class ValueDecoder:
 
     def __init__(self, registry: RegistryClient) -> None:
         self._ask = asking(registry)
-        self._schemas: dict[SchemaName, Schemas] = {}
+        self._schemas: dict[tuple[str, SchemaUse], Schemas] = {}
         self._reasons = Reasons()
 
-    def __call__(self, record: Record, side: Side) -> Decoded | None:
+    def __call__(self, topic: str, record: Record, side: Side) -> Decoded | None:
         """Decode the key or value of a record. None if the data is not decoded. Raises ClientError."""
         data = framed(data_of(record, side), record.headers, side)
         if data is None:
             return None
-        if data.schema not in self._schemas:
+        if (key := (topic, data.schema)) not in self._schemas:
             if len(self._schemas) >= SCHEMAS_MAX:
                 self._schemas.clear()
-            self._schemas[data.schema] = self._load(data.schema)
-        schema, reading, note = decode(data, side, self._schemas[data.schema])
+            self._schemas[key] = self._load(*key)
+        schema, reading, note = decode(data, side, self._schemas[key])
         if note is not None and self._reasons.is_new(note):
             say(note)
         if schema is None or reading is None:
@@ -55,8 +55,8 @@ class ValueDecoder:
                 text = visible_json(write_exactly(read_exactly(text)))
         return Decoded(schema.id, text)
 
-    def _load(self, name: SchemaName) -> Schemas:
-        schema = result_of(find_schema(self._ask, name))
+    def _load(self, topic: str, name: SchemaUse) -> Schemas:
+        schema = result_of(find_used(self._ask, topic, name))
         if schema is None:
             return {}
         try:
@@ -72,7 +72,7 @@ def value_encoder(registry: RegistryClient, subject: str, number: int | None) ->
     It uses the schema with the id `number`, or else a version of `subject`, by default the latest.
     Returns None if there is no such subject. Raises ClientError."""
     ask = asking(registry)
-    schema = result_of(find_schema(ask, subject if number is None else number))
+    schema = result_of(find_schema(ask, subject if number is None else number, subject))
     if schema is None:
         if number is None:
             return None

@@ -15,6 +15,7 @@ from support.processes.console_client import ConsoleClient, console_url
 import millstream
 from millstream.broker.extensions.console.schemas.subject_page import common_lines, equal_parts
 from millstream.broker.extensions.schemas.values.decoding import SchemaCache
+from millstream.broker.extensions.schemas.values.framing import SchemaUse
 
 FIELDS = [{"name": "id", "type": "long"}, {"name": "name", "type": "string"}]
 USER = json.dumps({"type": "record", "name": "User", "fields": FIELDS})
@@ -27,7 +28,7 @@ def test_silent_registry_costs_a_page_only_a_limited_time() -> None:
     async def ask(path: str, query: str) -> None:
         await asyncio.Event().wait()
 
-    assert asyncio.run(SchemaCache(ask, timeout_s=0.01).load([1, 2])) == {}
+    assert asyncio.run(SchemaCache(ask, timeout_s=0.01).load("t", [SchemaUse("key", 1), SchemaUse("value", 2)])) == {}
 
 
 @pytest.fixture(scope="module")
