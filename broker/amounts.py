@@ -10,6 +10,8 @@ import time
 from collections.abc import Mapping
 from fractions import Fraction
 
+# A longer text is no amount. Converting it would take time, and the text can come from anybody.
+AMOUNT_CHARACTERS_MAX = 100
 # Milliseconds in each unit of time, by the first letter of its name. `m` is a minute.
 _MILLISECONDS: Mapping[str, int] = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 _MILLISECOND = re.compile(r"ms|millis(?:econds?)?")
@@ -23,7 +25,7 @@ _PART = re.compile(r"[0-9]{1,15}(?:\.[0-9]{1,9})? ?[a-z]+")
 
 def duration_ms(text: str) -> int | None:
     """The milliseconds of a duration with units, such as `7d`, `1.5h` or `1h30m`. None for any other text."""
-    parts = _PART.findall(text)
+    parts = _PART.findall(text) if len(text) <= AMOUNT_CHARACTERS_MAX else []
     numbers = [number for part in parts if (number := plain_number(part, "ms")) is not None]
     return sum(numbers) if parts and "".join(parts) == text and len(numbers) == len(parts) else None
 
@@ -49,7 +51,7 @@ def plain_number(text: str, unit: str) -> int | None:
     """Convert an amount to a whole number of `unit`: `7d` with the unit "ms" gives 604800000.
 
     None if `text` is not an amount that can be converted to `unit`, or if the result is not a whole number."""
-    found = _AMOUNT.fullmatch(text.strip().lower())
+    found = _AMOUNT.fullmatch(text.strip().lower()) if len(text) <= AMOUNT_CHARACTERS_MAX else None
     if found is None:
         return None
     factor = Fraction(1)

@@ -67,3 +67,11 @@ def test_text_that_is_no_clear_duration_stays_as_it_is(text):
 @pytest.mark.parametrize("name", ["retention.bytes", "ssl.key.password", "log.retention.hours"])
 def test_duration_stays_as_it_is_if_the_setting_cannot_hold_it(name):
     assert plain_duration(name, "90m") == "90m"
+
+
+def test_very_long_text_is_no_amount():
+    assert (plain_duration("retention.ms", "1s" * 50), plain_duration("retention.ms", "1s" * 51)) == (
+        "50000",
+        "1s" * 51,
+    )
+    assert plain_number("9" * 5_000, "ms") is None

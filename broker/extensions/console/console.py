@@ -50,7 +50,7 @@ import msgspec
 from millstream.broker.extensions.console.actions import change
 from millstream.broker.extensions.console.gateway.gateway import Gateway
 from millstream.broker.extensions.console.gateway.visitor import Visitor
-from millstream.broker.extensions.console.known_fields import FORMS, PAGES, field_warnings
+from millstream.broker.extensions.console.known_fields import NAME_LENGTH_MAX, FormRules, form_rules, parameter_warnings
 from millstream.broker.extensions.console.messages.downloads import FILES
 from millstream.broker.extensions.console.messages.tail import follow
 from millstream.broker.extensions.console.pages import Found, Pages
@@ -113,7 +113,7 @@ class Console:
             if path[0] == "topics" and path[2:] == ["events"]:
                 return self._follow(path[1], request, visitor)
             parameters = _parameters(request)
-            warnings = list(field_warnings(PAGES, path, parameters))
+            warnings = list(parameter_warnings(path, parameters))
             if path[0] == "topics" and path[2:] == ["download"]:
                 async with self._pages.downloads:
                     return await self._download(self._pages.topic_image(path[1], visitor), request, visitor, warnings)
@@ -192,14 +192,21 @@ class Console:
     ) -> HttpResponse:
         if not self._pages.can_change:
             raise HttpError(HTTPStatus.FORBIDDEN, "this console only shows the cluster (admin.console.changes.enable)")
+        rules = form_rules(path)
+        if rules.permission is not None:
+            visitor.require(rules.permission, rules.resource_name(path))
+        if request.query_text:
+            raise HttpError(
+                HTTPStatus.BAD_REQUEST, "nothing has changed. Send the fields in the body, not in the address"
+            )
         # The two forms that send Kafka messages may contain arbitrary bytes. All other forms must be valid UTF-8.
         errors = "surrogateescape" if path[-1] in ("messages", "lines") else "strict"
         try:
             # On a thread, because parsing a form with a whole file of messages would block the event loop.
-            form = await asyncio.to_thread(_form, request.body, errors)
+            form = await asyncio.to_thread(_form, request.body, rules, errors)
         except UnicodeDecodeError:
             raise HttpError(HTTPStatus.BAD_REQUEST, "the fields must be UTF-8") from None
-        warnings = list(field_warnings(FORMS, path, form))
+        warnings: list[str] = []
         location = await change(path, form, visitor, self._pages, lambda text: warnings.append(as_sentence(text)))
         if wants_json:
             answer = {"location": location, **({"warnings": warnings} if warnings else {})}
@@ -208,10 +215,20 @@ class Console:
         return HttpResponse(body, "text/plain", HTTPStatus.SEE_OTHER, {**HEADERS, "Location": location})
 
 
-def _form(body: bytes, errors: str) -> dict[str, str]:
+def _form(body: bytes, rules: FormRules, errors: str) -> dict[str, str]:
+    """The fields of a form. Raises HttpError at the first one that is unknown, repeated or too long."""
     view = memoryview(body)  # a field can be a whole file, so it is not copied
-    fields = ((view[slice(*each.span(1))], view[slice(*each.span(2))]) for each in _FIELD.finditer(body))
-    return {_decoded(name): _decoded(value, errors) for name, value in fields}
+    form = {}
+    for each in _FIELD.finditer(body):
+        name, text = (
+            _decoded(view[slice(*each.span(1))][:NAME_LENGTH_MAX]),
+            _decoded(view[slice(*each.span(2))], errors),
+        )
+        rules.check(name, text)
+        if name in form:
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing has changed, because the field {name} was sent twice")
+        form[name] = text
+    return form
 
 
 def _parameters(request: HttpRequest) -> dict[str, str]:

@@ -1,19 +1,81 @@
-"""The fields of each form and the parameters of pages, with warnings about those that a script has misspelled.
+"""The fields and the permission of each form, and the parameters of pages. In the paths, `*` stands for a name.
 
-Most fields have a default, which hides a misspelled name. They are not refused, because a script may send more fields
-than a request needs. In the paths, `*` stands for a name.
+Most fields have a default, which would hide a misspelled name. So a change with an unknown field is refused. A page
+with an unknown parameter gets a warning, because other programs add parameters to links.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import TypeVar
 
+from millstream.broker.extensions.admin.admin_port import MESSAGE_BYTES_MAX
+from millstream.broker.extensions.console.gateway.permissions import (
+    ALTER_CLUSTER_SETTINGS,
+    ALTER_GROUP_SETTINGS,
+    ALTER_TOPIC,
+    ALTER_TOPIC_SETTINGS,
+    DELETE_RECORDS,
+    DELETE_TOPIC,
+    DESCRIBE_GROUP_SETTINGS,
+    DESCRIBE_TOPIC_SETTINGS,
+)
 from millstream.broker.extensions.console.parameters import Parameters, is_checked, is_true
+from millstream.broker.extensions.console.rendering.layout import SHOWN
+from millstream.broker.metadata import SCHEMAS
+from millstream.broker.network.http import HttpError
+from millstream.broker.security import (
+    ALTER_CLUSTER,
+    CLUSTER_NAME,
+    DELETE_GROUP,
+    READ_GROUP,
+    READ_TOPIC,
+    WRITE_TOPIC,
+    Permission,
+    Resource,
+)
 
-# The limits for the unknown fields that one warning names.
+# The limits for the unknown fields that one message names.
 UNKNOWN_FIELDS_MAX, NAME_LENGTH_MAX = 10, 50
+# The limit of most fields, in characters. Kafka's protocol has no longer strings.
+TEXT_MAX = 2**15 - 1
+# The limit of fields with many entries, which are parsed on the event loop.
+LIST_MAX = 1_000_000
 
-Fields = Mapping[str, Sequence[str]]
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class FormRules:
+    """What a change needs and accepts.
+
+    `permission` is checked before the form is parsed. It is for the resource `on`, or else for the one that the path
+    names, and None if only the form names the resource. `limits` has the fields that may exceed `TEXT_MAX`."""
+
+    permission: Permission | None
+    fields: Sequence[str]
+    limits: Mapping[str, int] = field(default_factory=dict)
+    on: str = ""
+
+    def resource_name(self, path: Sequence[str]) -> str:
+        is_cluster = self.permission is None or self.permission.resource is Resource.CLUSTER
+        return self.on or (CLUSTER_NAME if is_cluster else path[1])
+
+    def check(self, name: str, text: str) -> None:
+        """Raises HttpError if the form has no such field, or if `text` does not fit it."""
+        limit = self.limits.get(name, TEXT_MAX)
+        if name not in (*self.fields, SHOWN):
+            problem = f"the field {name} is unknown. {_advice(self.fields)}"
+        elif len(text) > limit:
+            problem = f"the field {name} has more than {limit:,} characters"
+        elif _is_unclear({name: text}, name):
+            problem = f"the field {name} is neither true nor false"
+        else:
+            return
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing has changed, because {problem}")
+
 
 _FORMATS = ("format", "key_format", "value_format")
 _ACL = ("principal", "host", "permission", "operation", "resource", "pattern", "name")
@@ -23,39 +85,45 @@ _MESSAGES = (
 )  # fmt: skip
 _CHECK_BOXES = ("is_null", "keeps_empty_key", "as_written", "messages", "keep_number", "internal", "committed")
 
-FORMS: Fields = {
-    "topics": ("name", "partitions", "replicas", "settings"),
-    "topics/*/partitions": ("partitions",),
-    "topics/*/settings": ("name", "value"),
-    "topics/*/messages": ("key", "value", "headers", "partition", *_FORMATS, "is_null", "keeps_empty_key"),
-    "topics/*/lines": ("lines", "file_name", "key_separator", *_FORMATS, "as_written"),
-    "topics/*/copies": ("partition", "offset", "to"),
-    "topics/*/duplicate": ("to", "messages"),
-    "topics/*/stop-copying": (),
-    "topics/*/deletion": ("offsets", "confirm"),
-    "topics/*/delete": ("confirm",),
-    "nodes/*/settings": ("name", "value", "for"),
-    "groups/*/pause": ("paused",),
-    "groups/*/redrive": ("letter",),
-    "groups/*/forget": ("topic",),
-    "groups/*/offsets": ("offsets",),
-    "groups/*/delete": ("confirm",),
-    "connect/*": ("name", "settings"),
-    "connect/*/*": ("action", "task", "settings", "confirm"),
-    "schemas": ("subject", "type", "schema"),
-    "schemas/*/compatibility": ("level",),
-    "schemas/*/delete": ("confirm",),
-    "mirrors/*": ("action", "topics", "confirm"),
-    "moves": ("replicas", "keep_number", "throttle"),
-    "moves/limit": ("throttle",),
-    "access/users": ("name", "password"),
-    "access/users/delete": ("name", "confirm"),
-    "access/acls": (*_ACL, "as_written"),
-    "access/acls/delete": _ACL,
-    "access/permissions": ("sentence", *_ACL, "as_written"),
-    "access/quotas": ("user", "client-id", "ip", "quota", "value"),
+FORMS = {
+    "topics": FormRules(None, ("name", "partitions", "replicas", "settings")),
+    "topics/*/partitions": FormRules(ALTER_TOPIC, ("partitions",)),
+    "topics/*/settings": FormRules(ALTER_TOPIC_SETTINGS, ("name", "value")),
+    "topics/*/messages": FormRules(
+        WRITE_TOPIC,
+        ("key", "value", "headers", "partition", *_FORMATS, "is_null", "keeps_empty_key"),
+        {"key": MESSAGE_BYTES_MAX, "value": MESSAGE_BYTES_MAX, "headers": LIST_MAX},
+    ),
+    "topics/*/lines": FormRules(
+        WRITE_TOPIC, ("lines", "file_name", "key_separator", *_FORMATS, "as_written"), {"lines": MESSAGE_BYTES_MAX}
+    ),
+    "topics/*/copies": FormRules(READ_TOPIC, ("partition", "offset", "to")),
+    "topics/*/duplicate": FormRules(DESCRIBE_TOPIC_SETTINGS, ("to", "messages")),
+    "topics/*/stop-copying": FormRules(WRITE_TOPIC, ()),
+    "topics/*/deletion": FormRules(DELETE_RECORDS, ("offsets", "confirm"), {"offsets": LIST_MAX}),
+    "topics/*/delete": FormRules(DELETE_TOPIC, ("confirm",)),
+    "nodes/*/settings": FormRules(ALTER_CLUSTER_SETTINGS, ("name", "value", "for")),
+    "groups/*/pause": FormRules(ALTER_GROUP_SETTINGS, ("paused",)),
+    "groups/*/redrive": FormRules(DESCRIBE_GROUP_SETTINGS, ("letter",)),
+    "groups/*/forget": FormRules(DELETE_GROUP, ("topic",)),
+    "groups/*/offsets": FormRules(READ_GROUP, ("offsets",), {"offsets": LIST_MAX}),
+    "groups/*/delete": FormRules(DELETE_GROUP, ("confirm",)),
+    "connect/*": FormRules(ALTER_CLUSTER, ("name", "settings"), {"settings": LIST_MAX}),
+    "connect/*/*": FormRules(ALTER_CLUSTER, ("action", "task", "settings", "confirm"), {"settings": LIST_MAX}),
+    "schemas": FormRules(WRITE_TOPIC, ("subject", "type", "schema"), {"schema": MESSAGE_BYTES_MAX}, on=SCHEMAS),
+    "schemas/*/compatibility": FormRules(WRITE_TOPIC, ("level",), on=SCHEMAS),
+    "schemas/*/delete": FormRules(WRITE_TOPIC, ("confirm",), on=SCHEMAS),
+    "mirrors/*": FormRules(ALTER_CLUSTER, ("action", "topics", "confirm")),
+    "moves": FormRules(ALTER_CLUSTER, ("replicas", "keep_number", "throttle"), {"replicas": LIST_MAX}),
+    "moves/limit": FormRules(ALTER_CLUSTER, ("throttle",)),
+    "access/users": FormRules(ALTER_CLUSTER, ("name", "password")),
+    "access/users/delete": FormRules(ALTER_CLUSTER, ("name", "confirm")),
+    "access/acls": FormRules(ALTER_CLUSTER, (*_ACL, "as_written")),
+    "access/acls/delete": FormRules(ALTER_CLUSTER, _ACL),
+    "access/permissions": FormRules(ALTER_CLUSTER, ("sentence", *_ACL, "as_written")),
+    "access/quotas": FormRules(ALTER_CLUSTER_SETTINGS, ("user", "client-id", "ip", "quota", "value")),
 }
-PAGES: Fields = {
+PAGES: Mapping[str, Sequence[str]] = {
     **dict.fromkeys(("groups", "transactions", "schemas", "access"), ("filter",)),
     "topics": ("filter", "sort", "order", "internal", "skip"),
     "topics/*": _MESSAGES,
@@ -73,17 +141,36 @@ PAGES: Fields = {
 }
 
 
-def field_warnings(fields: Fields, path: Sequence[str], given: Parameters) -> Iterator[str]:
-    """Sentences about what is probably misspelled in a request. `fields` is `FORMS` or `PAGES`."""
-    known = next((names for pattern, names in fields.items() if _matches(pattern.split("/"), path)), ())
+def form_rules(path: Sequence[str]) -> FormRules:
+    """Raises HttpError if the path has no form."""
+    rules = _entry(FORMS, path)
+    if rules is None:
+        raise HttpError(HTTPStatus.NOT_FOUND, "nothing can be changed here")
+    return rules
+
+
+def parameter_warnings(path: Sequence[str], given: Parameters) -> Iterator[str]:
+    """Sentences about what is probably misspelled in the address of a page."""
+    known = _entry(PAGES, path) or ()
     if unknown := [name[:NAME_LENGTH_MAX] for name in given if name and name not in known]:
-        advice = f"Use {', '.join(known)}" if known else "This request has no fields"
-        yield f"Unknown fields are ignored: {', '.join(unknown[:UNKNOWN_FIELDS_MAX])}. {advice}."
+        yield f"Unknown fields are ignored: {', '.join(unknown[:UNKNOWN_FIELDS_MAX])}. {_advice(known)}."
     for name in known:
-        if name in _CHECK_BOXES and is_checked(given, name) and not is_true(given, name):
+        if _is_unclear(given, name):
             yield f"The field {name} is neither true nor false, so check the result."
     if "order" in known and given.get("order", "") not in ("", "asc", "desc"):
         yield "The field order is neither asc nor desc, so the order is ascending."
+
+
+def _advice(known: Sequence[str]) -> str:
+    return f"Use {', '.join(known)}" if known else "This request has no fields"
+
+
+def _is_unclear(given: Parameters, name: str) -> bool:
+    return name in _CHECK_BOXES and is_checked(given, name) and not is_true(given, name)
+
+
+def _entry(table: Mapping[str, T], path: Sequence[str]) -> T | None:
+    return next((entry for pattern, entry in table.items() if _matches(pattern.split("/"), path)), None)
 
 
 def _matches(pattern: Sequence[str], path: Sequence[str]) -> bool:

@@ -19,6 +19,7 @@ from millstream.broker.handler_support.access import is_allowed, require, visibl
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.config_resources import settings_permission
 from millstream.broker.handler_support.hidden_parts import remove_hidden
+from millstream.broker.handlers import create_partitions, delete_topics
 from millstream.broker.network.http import HttpError
 from millstream.broker.request import RequestContext, Session
 from millstream.broker.security import (
@@ -45,6 +46,10 @@ DESCRIBE_SIZES = permission_of(ApiKey.DESCRIBE_LOG_DIRS, Resource.CLUSTER)
 DESCRIBE_NODE_SETTINGS = settings_permission(ResourceType.BROKER, Operation.DESCRIBE_CONFIGS)
 DESCRIBE_TOPIC_SETTINGS = settings_permission(ResourceType.TOPIC, Operation.DESCRIBE_CONFIGS)
 DESCRIBE_GROUP_SETTINGS = settings_permission(ResourceType.GROUP, Operation.DESCRIBE_CONFIGS)
+ALTER_CLUSTER_SETTINGS = settings_permission(ResourceType.BROKER, Operation.ALTER_CONFIGS)
+ALTER_TOPIC_SETTINGS = settings_permission(ResourceType.TOPIC, Operation.ALTER_CONFIGS)
+ALTER_GROUP_SETTINGS = settings_permission(ResourceType.GROUP, Operation.ALTER_CONFIGS)
+ALTER_TOPIC, DELETE_TOPIC = create_partitions.ALTER_TOPIC, delete_topics.DELETE_TOPIC
 
 T = TypeVar("T")
 Named = Mapping[Resource, Sequence[str]]

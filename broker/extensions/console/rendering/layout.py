@@ -20,6 +20,8 @@ NAVIGATION = (
     ("Access", "access"),
 )
 UNKNOWN = "–"
+# The hidden field by which the forms of pages differ from the requests of programs. See confirmation.py.
+SHOWN = "shown"
 # How often a page with changing numbers loads them again.
 REFRESH_S = 5
 # The most partitions in a drop-down list. If a topic has more, the user types the partition number instead.

@@ -9,6 +9,7 @@ from millstream.broker.extensions.console.confirmation import require_name
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.parameters import pairs_of, whole_number
 from millstream.broker.metadata import TopicImage
+from millstream.broker.security import CREATE_TOPIC
 from millstream.protocol.messages.topics import (
     CreatableTopic,
     CreatableTopicConfig,
@@ -31,6 +32,7 @@ Form = Mapping[str, str]
 async def create_topic(visitor: Visitor, form: Form) -> str:
     """Create a topic from a form. Returns its name."""
     name = form.get("name", "").strip()
+    visitor.require(CREATE_TOPIC, name)
     topic = CreatableTopic(
         name=name,
         num_partitions=whole_number(form, "partitions", INT32_MAX) or DEFAULT,

@@ -22,7 +22,7 @@ from support.waiting import wait_until
 from millstream.broker.cluster import write_first_users
 from millstream.broker.extensions.admin.admin_port import CONSOLE_PATHS
 from millstream.broker.extensions.console import console
-from millstream.broker.extensions.console.known_fields import FORMS, PAGES, field_warnings
+from millstream.broker.extensions.console.known_fields import FORMS, PAGES, form_rules, parameter_warnings
 from millstream.wal import OsFilesystem
 
 pytestmark = pytest.mark.slow
@@ -142,4 +142,15 @@ def test_links_and_forms_get_no_warning(url):
 
     assert len({path for table, path, _ in requests if table is FORMS}) > len(FORMS) / 2
     for table, path, fields in requests:
-        assert not list(field_warnings(table, path.strip("/").split("/"), fields)), path
+        parts = path.strip("/").split("/")
+        if table is PAGES:
+            assert not list(parameter_warnings(parts, fields)), path
+        for name in fields if table is FORMS else ():
+            form_rules(parts).check(name, "")
+
+
+@pytest.mark.parametrize("pattern", FORMS)
+def test_permission_is_checked_before_the_fields_are_used(url, pattern):
+    form = {"name": "new", "settings": "no setting"} if pattern == "topics" else {"unknown": ""}
+
+    assert ConsoleClient(url, ("observer", PASSWORD)).refusal(f"/{pattern.replace('*', KNOWN)}", form)[0] == 403

@@ -58,6 +58,30 @@ def test_change_that_cannot_be_undone_needs_the_name(node, console, orders):
     assert (node.read(orders), committed_offsets(node.client, orders)) == ("abc", {(orders, 0): 1})
 
 
+def test_change_with_a_field_that_it_would_not_use_is_refused(node, console, orders):
+    for path, form, reason in [
+        ("settings", {"name": "retention.ms", "valeu": "-1"}, "valeu is unknown. Use name, value"),
+        ("settings?value=-1", {"name": "retention.ms"}, "not in the address"),
+        ("settings", [("name", "retention.ms"), ("value", "-1"), ("value", "1")], "value was sent twice"),
+        ("messages", {"vaule": "a"}, "vaule is unknown"),
+        ("messages", {"is_null": "flase"}, "neither true nor false"),
+        ("copies", {"topic": "other"}, "topic is unknown"),
+    ]:
+        assert reason in console.refusal(f"/topics/{orders}/{path}", form)[1]
+
+    assert (node.read(orders), node.services.metadata.image.topic_configs(orders)) == ("abc", {"retention.ms": "-1"})
+
+
+def test_only_fields_for_records_may_be_very_long(node, console, topic):
+    long = "1s" * 20_000
+    assert "more than 32,767" in console.refusal("/topics", {"name": topic, "settings": f"retention.ms={long}"})[1]
+    node.create(topic)
+
+    console.change(f"/topics/{topic}/messages", value=long)
+
+    assert node.read(topic) == long
+
+
 def test_preview_of_a_deletion_has_exactly_the_chosen_records(node, console, orders):
     for query, before, emptied, is_everything in [
         ("before=end", {0: 3, 1: 1}, [0, 1], True),

@@ -255,7 +255,7 @@ def test_permission_is_deleted_and_not_that_of_a_similar_name(url: str) -> None:
     def entries() -> dict[str, dict[str, str]]:
         return {acl["name"]: acl for acl in admin.view("/access")["acls"] if acl["principal"] == "User:erin"}
 
-    admin.change("/access/acls/delete", **entries()["blank "])
+    admin.change("/access/acls/delete", **{key: text for key, text in entries()["blank "].items() if key != "sentence"})
     assert list(entries()) == ["blank"]
 
 

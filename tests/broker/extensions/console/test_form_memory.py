@@ -7,6 +7,7 @@ import pytest
 
 from millstream.broker.client.line_files import LineChecks, numbered_lines_of
 from millstream.broker.extensions.console.console import _form
+from millstream.broker.extensions.console.known_fields import FormRules
 from millstream.broker.extensions.console.messages.line_sending import _records
 from millstream.broker.extensions.schemas.values.record_lines import NO_SCHEMAS
 
@@ -24,7 +25,7 @@ def test_form_is_decoded_in_parts(first):
     fields = {"lines": first + "Заказ" * 3000, "empty": "", "a&b": "c=d e"}
     body = urlencode(fields).encode()
 
-    form, peak_bytes = with_peak_bytes(lambda: _form(body, "strict"))
+    form, peak_bytes = with_peak_bytes(lambda: _form(body, FormRules(None, list(fields)), "strict"))
 
     assert form == fields
     assert peak_bytes < 15 * len(body)

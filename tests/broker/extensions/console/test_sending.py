@@ -149,8 +149,8 @@ def test_key_and_value_are_sent_as_usual_when_their_switches_are_off(
     assert [(each.key, each.value) for each in cluster.records(topic)] == [(b"k", b"kept"), (None, b"too")]
 
 
-@pytest.mark.parametrize("word", ["true", "True", "1", "on", "checked"])
-def test_any_other_word_turns_a_switch_on(cluster: millstream.Cluster, console: ConsoleClient, word: str) -> None:
+@pytest.mark.parametrize("word", ["true", "True", "1", "on", "yes"])
+def test_each_word_for_true_turns_a_switch_on(cluster: millstream.Cluster, console: ConsoleClient, word: str) -> None:
     topic = f"switches-on-{word.encode().hex()}"
     cluster.create_topic(topic, partitions=1)
 

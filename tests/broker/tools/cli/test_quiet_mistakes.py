@@ -197,14 +197,9 @@ def test_consume_hints_at_the_registry_once_on_a_terminal(node, command, url, to
 @pytest.mark.parametrize(
     ("what", "form", "warning"),
     [
-        ("messages", {"vaule": "a"}, "ignored: vaule"),
-        ("messages", {"is_null": "flase"}, "neither true nor false"),
         ("messages", {"value": "a", "is_null": "true"}, "value is left out"),
         ("messages", {"value": "a", "is_null": "False", "key": "", "partition": "", "headers": ""}, None),
-        ("lines", {"lines": "a:b", "separator": ":"}, "ignored: separator"),
         ("lines", {"lines": "[\n 1\n]", "as_written": "on"}, None),
-        ("copies", {"topic": "other"}, "ignored: topic"),
-        ("settings", {"name": "retention.ms", "vaule": "1"}, "ignored: vaule. Use name, value"),
     ],
 )
 def test_console_warns_of_fields_that_it_cannot_use(node, console, topic, what, form, warning):
