@@ -13,6 +13,8 @@ The mark `millstream_reset` and the option --millstream-reset return the shared 
 With `keep_topics=True` or --millstream-keep-topics, the reset empties the topics instead of deleting them.
 With a fixed port, every test counts as a user of the shared node, because its clients need no fixture to find it.
 
+The fixtures that have a cluster also name it in the environment, for the programs and commands that tests start.
+
 pytest imports this module in every run, so it imports the rest only when a fixture is used.
 """
 
@@ -216,6 +218,7 @@ def millstream(
 ) -> Iterator[ClusterClient]:
     """One node that all tests share, or the running cluster that --millstream-bootstrap names."""
     from millstream.broker.tools.testing import Cluster, ClusterError
+    from millstream.broker.tools.testing.environment import set_environment
 
     bootstrap = request.config.getoption("--millstream-bootstrap")
     if bootstrap:
@@ -231,7 +234,9 @@ def millstream(
                 from millstream.broker.tools.testing.running_setup import apply_to_running
 
                 apply_to_running(millstream_setup, client.bootstrap, client.schema_registry)
-            yield client
+            with pytest.MonkeyPatch.context() as patch:
+                set_environment(patch, client)
+                yield client
         return
     directory = tmp_path_factory.mktemp("millstream")
     cluster = Cluster(
@@ -249,7 +254,8 @@ def millstream(
             error.add_note("Each worker starts a node, but only one can have the port: run pytest without -n.")
         raise
     request.config.stash[_client_settings] = cluster.client_settings
-    with cluster:
+    with cluster, pytest.MonkeyPatch.context() as patch:
+        set_environment(patch, cluster)
         yield cluster
     if not request.session.testsfailed:
         shutil.rmtree(directory, ignore_errors=True)
@@ -301,9 +307,11 @@ def millstream_cluster(
     tmp_path_factory: pytest.TempPathFactory,
     millstream_setup: str | os.PathLike[str] | None,
     millstream_settings: Mapping[str, object],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> Iterator[Cluster]:
     """Three nodes for one test, which may end them."""
     from millstream.broker.tools.testing import Cluster
+    from millstream.broker.tools.testing.environment import set_environment
 
     directory = tmp_path_factory.mktemp("millstream")
     options = {"nodes": 3, "setup": millstream_setup, **_options_of_mark(request, "millstream_cluster")}
@@ -323,6 +331,8 @@ def millstream_cluster(
             )
     options["settings"] = {**shared, **own} if is_shared else own
     with Cluster(**options, directory=directory) as cluster:
+        if "millstream" not in request.fixturenames:
+            set_environment(monkeypatch, cluster)
         yield cluster
     if not request.node.stash.get(_failed, False):
         shutil.rmtree(directory, ignore_errors=True)

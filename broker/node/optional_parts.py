@@ -39,7 +39,6 @@ if TYPE_CHECKING:
     from millstream.broker.extensions.telemetry.apis import ClientTelemetry
     from millstream.broker.extensions.tiering.object_store import ObjectStore
     from millstream.broker.extensions.tiering.tiering import Tiering
-    from millstream.broker.share_partitions import SharePartitionManager
 
 
 class OptionalParts:
@@ -129,7 +128,7 @@ class OptionalParts:
         if self._telemetry is not None:
             apis = self._telemetry.with_telemetry(apis)
         self._fault_control = build_fault_control(
-            self._config, housekeeping, services.share_partitions, partial(self._reset_step, services)
+            self._config, housekeeping, services, partial(self._reset_step, services)
         )
         if self._fault_control is not None:
             apis = self._fault_control.apis(apis)
@@ -448,17 +447,19 @@ class Mirroring:
 def build_fault_control(
     config: BrokerConfig,
     housekeeping: Housekeeping,
-    share_partitions: Callable[[], SharePartitionManager],
+    services: Services,
     reset_step: ResetStep,
 ) -> FaultControl | None:
     if config.test_control_port < 0:
         return None
+    from millstream.broker.extensions.admin.health_checks import health_response
     from millstream.broker.extensions.faults.control import FaultControl
 
     return FaultControl(
         config.test_control_directory or f"{config.data_directory}/test-control",
         config.node_id,
         {"retention": housekeeping.apply_retention_everywhere, "compaction": housekeeping.compact_when_committed},
-        lambda ms: share_partitions().pass_time(ms),
+        lambda ms: services.share_partitions().pass_time(ms),
         reset_step,
+        partial(health_response, services),
     )

@@ -22,16 +22,10 @@ from typing import TYPE_CHECKING, Protocol
 
 from millstream.broker.config import local_host
 from millstream.broker.extensions.admin.console_access import needs_login, why_no_console
+from millstream.broker.extensions.admin.health_checks import health_response
 from millstream.broker.extensions.admin.sources import MetricsSources
 from millstream.broker.hosts import host_and_port
-from millstream.broker.network.http import (
-    HttpError,
-    HttpRequest,
-    HttpResponse,
-    is_expected_host,
-    is_same_site,
-    json_response,
-)
+from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse, is_expected_host, is_same_site
 from millstream.broker.network.http_server import HttpServer, cannot_listen
 
 if TYPE_CHECKING:
@@ -60,8 +54,6 @@ CONSOLE_PATHS = {
     "topics",
     "transactions",
 }
-# Health checks close the connection, because probes are often shell scripts that read until it ends.
-PROBE_HEADERS = {"Connection": "close"}
 
 
 class Console(Protocol):
@@ -129,30 +121,16 @@ class AdminPort:
         is_of_console = request.path.lstrip("/").partition("/")[0] in CONSOLE_PATHS
         if request.method != "GET" and not (is_of_console and request.method == "POST"):
             raise HttpError(HTTPStatus.METHOD_NOT_ALLOWED, "use GET", {"Allow": "GET, HEAD"})
-        match request.path:
-            case "/health/live":
-                return _health(await self._services.health.why_not_live())
-            case "/health/ready":
-                return _health(await self._why_not_ready(request))
-            case "/health/safe-to-stop":
-                # Imported late, because only operators of clusters use this check.
-                from millstream.broker.extensions.admin.safe_to_stop import why_not_safe_to_stop
-
-                return _health(await why_not_safe_to_stop(self._services))
-            case "/metrics":
-                return await self._metrics_response(request)
+        if (response := await health_response(self._services, request, self._others)) is not None:
+            return response
+        if request.path == "/metrics":
+            return await self._metrics_response(request)
         if is_of_console:
             return await self._console_response(request)
         raise HttpError(
             HTTPStatus.NOT_FOUND,
             "the paths are /health/live, /health/ready, /health/safe-to-stop and /metrics, and / for the console",
         )
-
-    async def _why_not_ready(self, request: HttpRequest) -> str:
-        health = self._services.health
-        of_disk = health.why_no_reads if request.query.get("writes") == "false" else health.why_no_writes
-        own = await health.why_not_live() or self._services.state.why_not_serving() or await of_disk()
-        return own or ("" if self._others is None else await self._others.why_not_ready(request.query_text))
 
     async def _console_response(self, request: HttpRequest) -> HttpResponse:
         if reason := why_no_console(self._services.config):
@@ -187,11 +165,3 @@ class AdminPort:
         if self._others is not None:
             page = self._others.add_metrics(page, request.query_text)
         return HttpResponse(page, CONTENT_TYPE)
-
-
-def _health(problem: str) -> HttpResponse:
-    if problem:
-        return json_response(
-            {"status": "unavailable", "reason": problem}, HTTPStatus.SERVICE_UNAVAILABLE, PROBE_HEADERS
-        )
-    return json_response({"status": "ok"}, headers=PROBE_HEADERS)

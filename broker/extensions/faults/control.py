@@ -5,6 +5,7 @@
     DELETE /faults         remove all rules
     DELETE /faults/ID      remove one
     GET    /consumers      when consumers got their partitions, and began to read them (consumer_starts.py)
+    GET    /health/...     the health checks of the admin port, for `millstream health` in a test
     POST   /retention      delete expired records now
     POST   /compaction     compact all compacted topics now
     POST   /queue-time/MS  let time pass for the records that share groups have not finished
@@ -47,6 +48,7 @@ logger = logging.getLogger(__name__)
 HOST = "127.0.0.1"
 
 Actions = Mapping[str, Callable[[], Awaitable[None]]]
+HealthCheck = Callable[[HttpRequest], Awaitable[HttpResponse | None]]
 ResetStep = Callable[[str, int, ResetOptions], Awaitable[object]]
 
 
@@ -65,10 +67,12 @@ class FaultControl:
         actions: Actions,
         pass_queue_time: Callable[[int], None],
         reset_step: ResetStep,
+        check_health: HealthCheck,
     ) -> None:
         self._cluster_directory = Path(directory).parent
         self._reset_path = os.path.join(directory, RESET_FILE)
         self._reset_step = reset_step
+        self._check_health = check_health
         self._hold = ClientHold()
         self._starts = ConsumerStarts()
         self._address_path = os.path.join(directory, address_file(node_id))
@@ -97,7 +101,7 @@ class FaultControl:
         self._server.stop()
 
     async def _serve(self, request: HttpRequest) -> HttpResponse:
-        return json_response(await self._answer(request))
+        return await self._check_health(request) or json_response(await self._answer(request))
 
     async def _answer(self, request: HttpRequest) -> object:
         method, path = request.method, request.path

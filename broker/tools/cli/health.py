@@ -13,6 +13,7 @@ import time
 from collections.abc import Sequence
 
 from millstream.broker.hosts import comparable_host, host_and_port, host_text, parse_host, resolver_name
+from millstream.broker.tools.cli.variables_for_tests import health_address_of_test
 
 # The admin port that is used in docs/operations/monitoring.md, and in the Docker image.
 DEFAULT_PORT = 9644
@@ -31,6 +32,8 @@ def check_quickly(arguments: Sequence[str]) -> int | None:
 
 def address_in_environment() -> tuple[str, int]:
     """The admin port of a node that was started with the same environment variables."""
+    if (address := health_address_of_test()) is not None:
+        return address
     port = os.environ.get("KAFKA_ADMIN_PORT", "")
     if port == str(DEFAULT_PORT) and os.access(PORT_FILE, os.R_OK):
         with open(PORT_FILE, encoding="ascii") as file:
@@ -40,7 +43,7 @@ def address_in_environment() -> tuple[str, int]:
 
 
 def tls_in_environment() -> bool:
-    return os.environ.get("KAFKA_ADMIN_SSL_ENABLE", "").lower() == "true"
+    return os.environ.get("KAFKA_ADMIN_SSL_ENABLE", "").lower() == "true" and health_address_of_test() is None
 
 
 def check(host: str, port: int, path: str = "/health/ready", wait_s: float = 0, *, uses_tls: bool = False) -> int:

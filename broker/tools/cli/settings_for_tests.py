@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from pathlib import Path
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 # A subdirectory of a test cluster's directory. It holds the rules for injected faults, and for each node a file
 # `node-ID` with the address of its HTTP server for tests.

@@ -13,6 +13,7 @@ from millstream.broker.text import with_full_stop
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_of_settings
 from millstream.broker.tools.cli.options import Json, SchemaRegistry
 from millstream.broker.tools.cli.output import counted, say, show, show_json, warn
+from millstream.broker.tools.cli.records.registry_client import registry_of_test
 
 DIFFERS = 3
 
@@ -44,7 +45,7 @@ def apply(
       millstream apply setup.yaml --dry-run --json
     """
     setup = read_setup(file)
-    if setup.schemas and not schema_registry:
+    if setup.schemas and not (schema_registry := schema_registry or registry_of_test(client)):
         reason = "schemas need the address of the registry: add --schema-registry URL, such as http://127.0.0.1:8081"
         raise SetupError(next(iter(setup.schemas.values())).place, reason)
     made: list[Change] = []

@@ -27,7 +27,7 @@ from millstream.broker.tools.cli.options import (
     with_options,
 )
 from millstream.broker.tools.cli.output import counted, say, show, show_json, show_result, show_rows
-from millstream.broker.tools.cli.records.registry_client import registry_of
+from millstream.broker.tools.cli.records.registry_client import registry_of, registry_of_test
 
 DEFAULT_REGISTRY = "http://127.0.0.1:8081"
 MODES = ("readwrite", "readonly", "readonly_override", "import")
@@ -266,6 +266,7 @@ def delete(
 
 def _registry(client: Client, url: str | None) -> RegistryClient:
     """The default registry belongs to the default broker. A command for another cluster must not change it."""
+    url = url or registry_of_test(client)
     if not url and list(client.bootstrap.addresses) != parse_addresses(DEFAULT_BOOTSTRAP):
         advice = f"add --schema-registry URL, or set {SCHEMA_REGISTRY_VARIABLE}"
         raise InvalidArgument(f"the address of this cluster's schema registry is not known: {advice}")

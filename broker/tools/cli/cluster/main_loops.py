@@ -28,7 +28,8 @@ from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
 from millstream.broker.tools.cli.cluster.screen import LiveScreen, PlainScreen, Screen
 from millstream.broker.tools.cli.cluster.state import observe
 from millstream.broker.tools.cli.output import say, warn
-from millstream.broker.tools.cli.settings_for_tests import CONTROL_DIRECTORY, settings_for_tests
+from millstream.broker.tools.cli.settings_for_tests import settings_for_tests
+from millstream.broker.tools.cli.variables_for_tests import environment_of_test
 
 REFRESH_INTERVAL_S = 1.0
 SENDER_TIMEOUT_S = 1.0
@@ -220,18 +221,16 @@ def _status_after_signal(wake: int) -> int:
 
 def _run(command: Sequence[str], cluster: LocalCluster, settings: Mapping[str, str], wake: int) -> int:
     """Run the user's program, and meanwhile serve control commands such as `millstream cluster kill 2`."""
-    environment = {
-        **os.environ,
-        "KAFKA_BOOTSTRAP_SERVERS": cluster.bootstrap,
-        "MILLSTREAM_BOOTSTRAP": cluster.bootstrap,
-        **({"SCHEMA_REGISTRY_URL": cluster.schema_registry} if cluster.schema_registry else {}),
-        "MILLSTREAM_CONTROL": (cluster.directory / CONTROL_DIRECTORY / "node-1").read_text(),
-        "MILLSTREAM_CLUSTER": str(cluster.directory),
-        # Append our directory to PATH, so that the command finds `millstream` but keeps its own `python`.
-        "PATH": os.pathsep.join([os.environ.get("PATH", os.defpath), str(Path(sys.executable).parent)]),
-    }
-    if os.environ.get("MILLSTREAM_BOOTSTRAP_SERVERS"):
-        warn("MILLSTREAM_BOOTSTRAP_SERVERS is set, so `millstream` commands use that address, and not this cluster")
+    environment = environment_of_test(
+        os.environ,
+        bootstrap=cluster.bootstrap,
+        registry=cluster.schema_registry,
+        command_config=None if cluster.needs_other_login else "",
+        directory=cluster.directory,
+    )
+    environment["MILLSTREAM_BOOTSTRAP"] = cluster.bootstrap  # for the pytest plugin
+    # Append our directory to PATH, so that the command finds `millstream` but keeps its own `python`.
+    environment["PATH"] = os.pathsep.join([os.environ.get("PATH", os.defpath), str(Path(sys.executable).parent)])
     console = Console(cluster, reads_terminal=False, fixed_settings=settings)
     sources: list[socket.socket | int] = [console.control, wake]
     try:

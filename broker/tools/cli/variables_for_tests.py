@@ -1,0 +1,53 @@
+"""The environment variables with which `cluster run` and the pytest plugin lead all commands to a test's cluster.
+
+The shell may name a real cluster, its login and its registry, and the defaults of the commands name the usual ports of
+this machine. A test must reach none of them.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from millstream.broker.tools.cli.settings_for_tests import CONTROL_DIRECTORY
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+# The address of the nodes, if they were started for tests. Commands then use no default port.
+TEST_CLUSTER_VARIABLE = "MILLSTREAM_TEST_CLUSTER"
+CONTROL_VARIABLE = "MILLSTREAM_CONTROL"
+REGISTRY_VARIABLE = "SCHEMA_REGISTRY_URL"
+
+
+def environment_of_test(
+    outer: Mapping[str, str], *, bootstrap: str, registry: str, command_config: str | None, directory: Path | None
+) -> dict[str, str]:
+    """The environment `outer`, changed for a test's cluster.
+
+    `registry` and `command_config` are empty if the cluster has none. `command_config` is None if only the user knows
+    the login. `directory` is that of the cluster, or None if its nodes were not started for tests."""
+    # These change what commands do, or overrule the variables that tests set. So they stay unset if they are unset.
+    replaced = {"MILLSTREAM_BOOTSTRAP_SERVERS": bootstrap, "MILLSTREAM_SCHEMA_REGISTRY": registry}
+    environment = {name: replaced.get(name, value) for name, value in outer.items()}
+    environment["KAFKA_BOOTSTRAP_SERVERS"] = bootstrap
+    for name, value in ((REGISTRY_VARIABLE, registry), ("MILLSTREAM_COMMAND_CONFIG", command_config)):
+        if value:
+            environment[name] = value
+        elif value is not None:
+            environment.pop(name, None)
+    if directory is not None:
+        environment.pop("KAFKA_ADMIN_PORT", None)
+        environment[TEST_CLUSTER_VARIABLE] = bootstrap
+        environment[CONTROL_VARIABLE] = (directory / CONTROL_DIRECTORY / "node-1").read_text()
+        environment["MILLSTREAM_CLUSTER"] = str(directory)
+    return environment
+
+
+def health_address_of_test() -> tuple[str, int] | None:
+    """Where `millstream health` asks inside a test. None outside, or if the test has chosen an admin port itself."""
+    if not os.environ.get(TEST_CLUSTER_VARIABLE) or os.environ.get("KAFKA_ADMIN_PORT"):
+        return None
+    host, _, port = os.environ.get(CONTROL_VARIABLE, "").rpartition(":")
+    return host, int(port) if port.isdecimal() else 0

@@ -1,0 +1,31 @@
+"""Leads the commands and programs that a test of pytest starts to the cluster of its fixture."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+from millstream.broker.tools.cli.variables_for_tests import environment_of_test
+from millstream.broker.tools.testing.cluster import Cluster
+from millstream.broker.tools.testing.cluster_client import ClusterClient
+
+if TYPE_CHECKING:
+    import pytest
+
+
+def set_environment(patch: pytest.MonkeyPatch, cluster: ClusterClient) -> None:
+    """Let the environment variables of this process name `cluster`, until `patch` is undone."""
+    command_config: str | None = ""
+    if isinstance(cluster, Cluster):
+        command_config = None if cluster._needs_other_login else str(cluster.command_config or "")
+    wanted = environment_of_test(
+        os.environ,
+        bootstrap=cluster.bootstrap,
+        registry=cluster.schema_registry,
+        command_config=command_config,
+        directory=cluster.directory if isinstance(cluster, Cluster) else None,
+    )
+    for name in os.environ.keys() - wanted.keys():
+        patch.delenv(name)
+    for name, value in wanted.items() - os.environ.items():
+        patch.setenv(name, value)
