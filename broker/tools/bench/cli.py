@@ -6,19 +6,6 @@ from typing import Annotated
 
 import typer
 
-
-def _warn_of_topic_from_environment(context: typer.Context, topic: str | None) -> str | None:
-    """Many applications set KAFKA_TOPIC for themselves, so the user may not mean that topic."""
-    source = context.get_parameter_source("topic")
-    if source is not None and source.name == "ENVIRONMENT":
-        typer.echo(
-            f"millstream: warning: the variable KAFKA_TOPIC selects topic {topic!r}, whose consumers get any test "
-            "records written to it. Unset the variable for a temporary topic, or give --topic",
-            err=True,
-        )
-    return topic
-
-
 BootstrapServers = Annotated[
     str,
     typer.Option(
@@ -36,18 +23,12 @@ CommandConfig = Annotated[
         "--command-config",
         envvar="MILLSTREAM_COMMAND_CONFIG",
         metavar="FILE",
-        help="Client settings for TLS and SASL, in the format of Kafka's client.properties.",
+        help="Client settings for TLS and SASL, with the keys of Java's clients or of librdkafka.",
     ),
 ]
 Topic = Annotated[
     str | None,
-    typer.Option(
-        "--topic",
-        "-t",
-        envvar="KAFKA_TOPIC",
-        callback=_warn_of_topic_from_environment,
-        help="Topic to write to or to read. It is kept. Default: a temporary one.",
-    ),
+    typer.Option("--topic", "-t", help="Topic to write to or to read. It is kept. Default: a temporary one."),
 ]
 Concurrency = Annotated[
     int,
@@ -249,7 +230,7 @@ def bench(
 ) -> None:
     """Measure the throughput and latency of a Kafka-compatible broker, and check for lost records.
 
-    Without --topic or the variable KAFKA_TOPIC, it creates a topic on all brokers, and removes it at the end.
+    Without --topic, it creates a topic on all brokers, and removes it at the end.
 
     \b
     Examples:

@@ -2,7 +2,7 @@
 
 | topic | created | removed |
 |---|---|---|
-| named with --topic or KAFKA_TOPIC | if it is missing | only with --delete-topic-after |
+| named with --topic | if it is missing | only with --delete-topic-after |
 | not named, and `millstream-bench` exists | no | only with --delete-topic-after |
 | not named | `millstream-bench-` and a random suffix | always, also after a failure or an interrupt |
 

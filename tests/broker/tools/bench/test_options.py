@@ -128,22 +128,9 @@ def test_producer_ids_are_used_with_compression() -> None:
     assert not BenchOptions().uses_producer_ids
 
 
-@pytest.mark.parametrize(
-    ("variable", "arguments", "topic", "warns"),
-    [
-        ("orders", [], "orders", True),
-        ("orders", ["--quiet", "--json"], "orders", True),
-        ("orders", ["--topic", "orders"], "orders", False),
-        ("", [], None, False),
-    ],
-)
-def test_topic_from_the_environment_is_used_with_a_warning(variable, arguments, topic, warns, monkeypatch, capsys):
-    monkeypatch.setenv("KAFKA_TOPIC", variable)
+def test_topic_of_an_application_is_not_taken_from_the_environment(monkeypatch):
+    monkeypatch.setenv("KAFKA_TOPIC", "orders")
     app = typer.Typer()
     app.command()(bench)
 
-    context = typer.main.get_command(app).make_context("bench", [*arguments])
-
-    printed = capsys.readouterr()
-    assert (context.params["topic"], printed.out) == (topic, "")
-    assert ("KAFKA_TOPIC selects topic 'orders'" in printed.err) == warns
+    assert typer.main.get_command(app).make_context("bench", []).params["topic"] is None
