@@ -1,7 +1,7 @@
 """Client settings in a file, as Kafka's tools read them (`client.properties`).
 
-Kafka's keys are understood, and those of librdkafka: sasl.username, sasl.password and ssl.ca.location. Settings that do
-not concern the connection are ignored, because such files are often shared with other clients.
+Kafka's keys are understood, and those of librdkafka, which kcat's -X and -F have. Settings that do not concern the
+connection are ignored, because such files are often shared with other clients.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from millstream.broker.security.tls import client_context, read_client_key, read
 
 __all__ = [
     "ConfigError",
+    "check_kcat_settings",
     "client_security",
     "client_settings",
     "librdkafka_settings",
@@ -39,19 +40,26 @@ __all__ = [
 
 logger = logging.getLogger(__name__)
 
-_LIBRDKAFKA_KEYS = {"sasl.mechanisms": "sasl.mechanism", "ssl.ca.location": "ssl.truststore.location"}
-# librdkafka takes these as NAME.pem with the text, or as NAME.location with a file.
-_LIBRDKAFKA_PEM = {
-    "ssl.ca": "ssl.truststore.certificates",
-    "ssl.key": "ssl.keystore.key",
-    "ssl.certificate": "ssl.keystore.certificate.chain",
+_KEY, _CHAIN = "ssl.keystore.key", "ssl.keystore.certificate.chain"
+_LIBRDKAFKA_KEYS = {
+    "sasl.mechanisms": "sasl.mechanism",
+    "ssl.ca.location": "ssl.truststore.location",
+    "ssl.ca.pem": "ssl.truststore.certificates",
+    "ssl.key.pem": _KEY,
+    "ssl.certificate.pem": _CHAIN,
 }
+# librdkafka's keys for files, and Kafka's keys for the content of these files.
+_LIBRDKAFKA_FILES = {"ssl.key.location": _KEY, "ssl.certificate.location": _CHAIN}
 _VERIFICATION = "enable.ssl.certificate.verification"
 _SAME_IN_LIBRDKAFKA = (
     "security.protocol", "sasl.mechanism", "sasl.mechanisms", "sasl.username", "sasl.password",
     "sasl.kerberos.service.name", "ssl.key.password", "ssl.keystore.location", "ssl.keystore.password",
-    "ssl.endpoint.identification.algorithm",
+    "ssl.endpoint.identification.algorithm", _VERIFICATION,
 )  # fmt: skip
+# Without these settings of librdkafka, a client would be another user, or trust other servers.
+_UNSUPPORTED_WITH_TLS = ("ssl.crl.location", "ssl.engine.location")
+_UNSUPPORTED_WITH_KERBEROS = ("sasl.kerberos.keytab", "sasl.kerberos.principal")
+_LOGINS_AND_STORES = ("sasl.jaas.config", "sasl.username", "ssl.keystore.", "ssl.truststore.", *_LIBRDKAFKA_FILES)
 
 
 def read_client_config(path: str) -> ClientSecurity:
@@ -59,22 +67,15 @@ def read_client_config(path: str) -> ClientSecurity:
     return client_security(client_settings(path), path)
 
 
-def with_librdkafka_settings(base: Mapping[str, str] | None, given: Mapping[str, str]) -> ClientSecurity:
-    """Like `client_security`, with the settings of kcat's -X on top of `base`. Raises ConfigError or OSError."""
-    settings = dict(base or {})
-    for key, value in given.items():
-        name, _, form = key.rpartition(".")
-        if name in _LIBRDKAFKA_PEM and form in ("pem", "location"):
-            settings[_LIBRDKAFKA_PEM[name]] = value if form == "pem" else Path(value).read_text("latin-1")
-        elif key in _SAME_IN_LIBRDKAFKA:
-            settings[key] = value
-        elif key != _VERIFICATION:
-            raise ConfigError(f"-X {key} is not supported: use --command-config with Kafka's settings", key=None)
-    security = client_security(_with_kafka_keys(settings, "-X"), "-X")
-    if security.context is not None and given.get(_VERIFICATION, "").lower() in ("false", "f", "0"):
-        logger.warning("with %s=false, any server can pose as the broker", _VERIFICATION)
-        security.context.check_hostname, security.context.verify_mode = False, ssl.CERT_NONE
-    return security
+def with_librdkafka_settings(path: str | None, given: Mapping[str, str]) -> ClientSecurity:
+    """Like `read_client_config`, with further settings. Raises ConfigError."""
+    return client_security(client_settings(path, given), path or "the settings")
+
+
+def check_kcat_settings(given: Mapping[str, str]) -> None:
+    """Raises ConfigError for a setting of -X that would have no effect."""
+    if unknown := given.keys() - {*_LIBRDKAFKA_KEYS, *_LIBRDKAFKA_FILES, *_SAME_IN_LIBRDKAFKA}:
+        raise ConfigError(f"-X {min(unknown)} is not supported: use --command-config with Kafka's settings", key=None)
 
 
 def client_security(given: Mapping[str, str], origin: str) -> ClientSecurity:
@@ -84,6 +85,9 @@ def client_security(given: Mapping[str, str], origin: str) -> ClientSecurity:
     settings = dict(given)
     protocol = settings.get("security.protocol", "PLAINTEXT")
     context = client_context(_tls_settings(settings)) if protocol.endswith("SSL") else None
+    if context is not None and not _verifies(settings):
+        logger.warning("with %s=false, any server can pose as the broker", _VERIFICATION)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     if not protocol.startswith("SASL_"):
         return ClientSecurity(context)
     mechanism = settings.get("sasl.mechanism", "GSSAPI")
@@ -93,6 +97,7 @@ def client_security(given: Mapping[str, str], origin: str) -> ClientSecurity:
         known = ", ".join((*CLIENT_MECHANISMS, OAUTHBEARER))
         raise ConfigError(f"{origin}: sasl.mechanism must be one of {known}", key=None)
     if mechanism == "GSSAPI":
+        _refuse(settings, _UNSUPPORTED_WITH_KERBEROS, origin, "remove it, and use kinit or sasl.jaas.config")
         module = _login_module(settings)
         if module is not None and module.kind != KERBEROS:
             raise ConfigError(f"{origin}: set sasl.mechanism, which is GSSAPI (Kerberos) otherwise", key=None)
@@ -100,6 +105,10 @@ def client_security(given: Mapping[str, str], origin: str) -> ClientSecurity:
         return ClientSecurity(context, login_with_kerberos(settings.get("sasl.kerberos.service.name", "kafka"), keytab))
     user, password = _user_and_password(origin, settings)
     return ClientSecurity(context, login_with(mechanism, user, password), user)
+
+
+def _verifies(settings: Mapping[str, str]) -> bool:
+    return settings.get(_VERIFICATION, "").lower() not in ("false", "f", "0")
 
 
 def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext | None:
@@ -153,7 +162,7 @@ def librdkafka_settings(path: str) -> dict[str, str]:
     settings = client_settings(path)
     wanted = {"security.protocol": settings["security.protocol"]}
     if settings["security.protocol"].endswith("SSL"):
-        wanted |= _librdkafka_tls(_tls_settings(settings))
+        wanted |= _librdkafka_tls(_tls_settings(settings)) | ({} if _verifies(settings) else {_VERIFICATION: "false"})
     if settings["security.protocol"].startswith("SASL_"):
         mechanism = settings.get("sasl.mechanism", "GSSAPI")
         if mechanism not in PASSWORD_MECHANISMS:
@@ -177,24 +186,49 @@ def _librdkafka_tls(settings: SecuritySettings) -> dict[str, str]:
     return {key: value for key, value in wanted.items() if value}
 
 
-def client_settings(path: str | None, overrides: Mapping[str, str] | None = None) -> dict[str, str]:
-    """All settings in the file and `overrides`, with librdkafka's keys translated to Kafka's. Raises ConfigError."""
+def client_settings(
+    path: str | None, overrides: Mapping[str, str] | None = None, *, like_kafka: bool = False
+) -> dict[str, str]:
+    """All settings in the file and `overrides`, with librdkafka's keys translated to Kafka's. Raises ConfigError.
+
+    A login or key store without security.protocol is refused, unless the command must ignore it `like_kafka`."""
     warnings: list[str] = []
     found = {} if path is None else read_properties_file(path, warnings)
     for warning in warnings:
         logger.warning("%s", warning)
-    return _with_kafka_keys({**found, **(overrides or {})}, path or "the command line")
-
-
-def _with_kafka_keys(found: Mapping[str, str], path: str) -> dict[str, str]:
+    origin = path or "the command line"
     # Like Kafka, ignore the blanks around a value.
-    settings = {_LIBRDKAFKA_KEYS.get(key, key): value.strip() for key, value in found.items()}
-    if "security.protocol" not in settings and any(key.startswith(("sasl.", "ssl.")) for key in settings):
-        logger.warning("%s has no security.protocol, so connections have no login and no TLS", path)
-    settings["security.protocol"] = settings.get("security.protocol", "PLAINTEXT").upper()
-    if settings["security.protocol"] not in SECURITY_PROTOCOLS:
-        raise ConfigError(f"{path}: security.protocol must be one of {', '.join(SECURITY_PROTOCOLS)}", key=None)
+    settings = {_LIBRDKAFKA_KEYS.get(key, key): value.strip() for key, value in {**found, **(overrides or {})}.items()}
+    if "security.protocol" not in settings and any(v and k.startswith(_LOGINS_AND_STORES) for k, v in settings.items()):
+        sentence = f"{origin} has no security.protocol, so connections have no login and no TLS"
+        if not like_kafka:
+            raise ConfigError(f"{sentence}: set it to one of {', '.join(SECURITY_PROTOCOLS)}", key=None)
+        logger.warning("%s", sentence)
+    protocol = settings["security.protocol"] = settings.get("security.protocol", "PLAINTEXT").upper()
+    if protocol not in SECURITY_PROTOCOLS:
+        raise ConfigError(f"{origin}: security.protocol must be one of {', '.join(SECURITY_PROTOCOLS)}", key=None)
+    if protocol.endswith("SSL"):
+        _refuse(settings, _UNSUPPORTED_WITH_TLS, origin, "remove it")
+        _read_own_certificate(settings, origin)
     return settings
+
+
+def _refuse(settings: Mapping[str, str], keys: tuple[str, ...], origin: str, advice: str) -> None:
+    for key in filter(settings.get, keys):
+        raise ConfigError(f"{origin}: {key} is not supported: {advice}", key=None)
+
+
+def _read_own_certificate(settings: dict[str, str], origin: str) -> None:
+    """Replace the paths of librdkafka's key and certificate with their content."""
+    for key, kafkas_key in _LIBRDKAFKA_FILES.items():
+        if path := settings.pop(key, ""):
+            try:
+                settings[kafkas_key] = Path(path).read_text("latin-1")
+            except OSError as error:
+                raise ConfigError(f"{key}: {path} cannot be read: {error.strerror}", key=None) from None
+    if bool(settings.get(_KEY)) != bool(settings.get(_CHAIN)) and not settings.get("ssl.keystore.location"):
+        key = "ssl.certificate.location" if settings.get(_KEY) else "ssl.key.location"
+        raise ConfigError(f"{origin}: a certificate needs its key: set {key} or {_LIBRDKAFKA_FILES[key]}", key=None)
 
 
 def _login_module(settings: dict[str, str]) -> LoginModule | None:

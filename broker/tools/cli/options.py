@@ -91,7 +91,7 @@ def _cluster_options(
             "--command-config",
             envvar=COMMAND_CONFIG_VARIABLE,
             metavar="FILE",
-            help="Client settings for TLS and SASL, in the format of Kafka's client.properties.",
+            help="Client settings for TLS and SASL, with the keys of Java's clients or of librdkafka.",
         ),
     ] = None,
     kcat_settings: Annotated[
@@ -178,13 +178,11 @@ def connected(
         # Imported late: most commands run without these options.
         from millstream.broker.security import client_config
 
-        if command_config is not None or client_setting:
-            overrides = dict(parse_pairs(client_setting or (), option="--command-property"))
-            settings = client_config.client_settings(command_config, overrides)
-        if kcat_settings:
-            security = client_config.with_librdkafka_settings(settings, dict(parse_pairs(kcat_settings, option="-X")))
-        else:
-            security = client_config.client_security(settings, command_config or "--command-property")
+        of_kcat = dict(parse_pairs(kcat_settings or (), option="-X"))
+        client_config.check_kcat_settings(of_kcat)
+        overrides = dict(parse_pairs(client_setting or (), option="--command-property")) | of_kcat
+        settings = client_config.client_settings(command_config, overrides, like_kafka=current_tool() is not None)
+        security = client_config.client_security(settings, command_config or "the command line")
     client = Client(_as_kafka_tool(Bootstrap(parse_addresses(bootstrap_server), timeout, security), settings))
     try:
         yield client

@@ -1,4 +1,4 @@
-"""Client settings from a file, for librdkafka."""
+"""Client settings from a file, with the keys of Java or of librdkafka."""
 
 from __future__ import annotations
 
@@ -8,7 +8,15 @@ import pytest
 from support.network.certificates import Identity, write_key_store
 
 from millstream.broker.config import ConfigError
-from millstream.broker.security.client_config import librdkafka_settings, read_client_config
+from millstream.broker.config.properties import escape_value
+from millstream.broker.security.client_config import (
+    client_settings,
+    librdkafka_settings,
+    portable_settings,
+    read_client_config,
+)
+
+LOGIN = 'sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="b";'
 
 
 def test_settings_of_kafka_are_translated_for_librdkafka(tmp_path: Path) -> None:
@@ -47,15 +55,54 @@ def test_blanks_around_values_are_ignored(tmp_path: Path) -> None:
     assert librdkafka_settings(str(file)) == {"security.protocol": "PLAINTEXT"}
 
 
-def test_settings_without_effect_are_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    login = (
-        'sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="b";'
-    )
-    file = tmp_path / "client.properties"
-    file.write_text(login)
-    assert read_client_config(str(file)).new_login is None
-    assert "has no security.protocol" in caplog.text
+@pytest.mark.parametrize("form", ["location", "pem"])
+def test_file_of_librdkafka_keeps_its_certificate(tmp_path, form):
+    own, file = Identity(), tmp_path / "client.conf"
+    texts, lines = {"ca": own.pem, "certificate": own.pem, "key": own.key_pem}, ["security.protocol=ssl"]
+    for name, text in texts.items():
+        (tmp_path / name).write_text(text)
+        lines.append(f"ssl.{name}.{form}={tmp_path / name if form == 'location' else escape_value(text)}")
+    file.write_text("\n".join(lines))
 
-    file.write_text(f"security.protocol=SASL_PLAINTEXT\n{login}")
-    with pytest.raises(ConfigError, match=r"set sasl\.mechanism"):
+    assert librdkafka_settings(str(file)).items() >= {(f"ssl.{name}.pem", text) for name, text in texts.items()}
+    assert portable_settings(str(file))["ssl.keystore.key"] == own.key_pem
+
+
+@pytest.mark.parametrize(
+    ("lines", "reason"),
+    [
+        (LOGIN, "has no security.protocol"),
+        ("ssl.ca.location=ca.pem", "has no security.protocol"),
+        (f"security.protocol=SASL_PLAINTEXT\n{LOGIN}", "set sasl.mechanism"),
+        ("security.protocol=ssl\nssl.certificate.pem=text", "set ssl.key.location"),
+        ("security.protocol=ssl\nssl.keystore.key=text", "set ssl.certificate.location"),
+        ("security.protocol=ssl\nssl.key.location=missing.key", "missing.key cannot be read"),
+        ("security.protocol=ssl\nssl.crl.location=revoked.pem", "ssl.crl.location is not supported"),
+        ("security.protocol=sasl_plaintext\nsasl.kerberos.keytab=a", "sasl.kerberos.keytab is not supported"),
+    ],
+)
+def test_file_is_refused_when_its_login_would_be_dropped(tmp_path, lines, reason):
+    (file := tmp_path / "client.properties").write_text(lines)
+
+    with pytest.raises(ConfigError, match=reason):
         read_client_config(str(file))
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        f"security.protocol=PLAINTEXT\n{LOGIN}\nssl.key.location=missing.key\nssl.crl.location=revoked.pem",
+        "ssl.endpoint.identification.algorithm=https\nsasl.jaas.config=\nlinger.ms=5",
+    ],
+)
+def test_file_without_tls_and_login_may_have_unused_settings(tmp_path, lines):
+    (file := tmp_path / "client.properties").write_text(lines)
+
+    security = read_client_config(str(file))
+
+    assert (security.context, security.new_login) == (None, None)
+
+
+def test_kafkas_tools_ignore_a_login_without_a_protocol(caplog):
+    assert client_settings(None, {"sasl.username": "a"}, like_kafka=True)["security.protocol"] == "PLAINTEXT"
+    assert "has no security.protocol" in caplog.text
