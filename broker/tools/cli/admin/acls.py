@@ -23,6 +23,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.extensions.acl_mistakes import WorkingAcls, acl_mistake
 from millstream.broker.security import CLUSTER_NAME, Acl, AclEffect, Operation, PatternType, Resource, word_of
 from millstream.broker.text import with_full_stop
+from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import Json, with_options
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say_no_effect, show_result, show_rows, warn
@@ -44,7 +45,6 @@ COLUMNS = {
 
 # Part of an ACL filter: (permission type, principal, host). None matches any principal or host.
 Whom = tuple[int, str | None, str | None]
-_ANY_HOST: Sequence[str | None] = (None,)
 
 
 class Pattern(StrEnum):
@@ -101,13 +101,8 @@ def _resources(
     ]
 
 
-Patterns = Annotated[
-    Pattern,
-    typer.Option(
-        case_sensitive=False,
-        help="How names are compared: literal, or prefixed. To find entries, also match (all that affect it).",
-    ),
-]
+_PATTERN_HELP = "How names are compared: literal, or prefixed. To find entries, also match (all that affect it)."
+Patterns = Annotated[Pattern, typer.Option(case_sensitive=False, help=_PATTERN_HELP)]
 Principals = Annotated[
     list[str] | None, typer.Option("--principal", metavar="PRINCIPAL", help="Only entries for this principal.")
 ]
@@ -198,7 +193,7 @@ def create_acls(
     for _, principal, _ in subjects:
         if ":" not in principal:
             raise typer.BadParameter(f"{principal} is not a principal; did you mean User:{principal}?")
-    _note_unused_hosts(allow, allow_host, deny, deny_host)
+    _check_hosts(allow, allow_host, deny, deny_host, like_kafka=current_tool() is not None)
     acls = []
     for resource, name in resources:
         wanted = [*(operation or ()), *_needed(resource, producer=producer, consumer=consumer)]
@@ -211,9 +206,15 @@ def create_acls(
     show_result({"created": len(acls)}, f"Created {counted(len(acls), 'ACL')}.", as_json=as_json)
 
 
-def _note_unused_hosts(allow: Allowed, allow_host: AllowedHosts, deny: Denied, deny_host: DeniedHosts) -> None:
+def _check_hosts(
+    allow: Allowed, allow_host: AllowedHosts, deny: Denied, deny_host: DeniedHosts, *, like_kafka: bool
+) -> None:
+    """Refuse a host without its principal, because the command would apply to all hosts. Kafka's tool ignores it."""
     for option, principals, hosts in (("--allow", allow, allow_host), ("--deny", deny, deny_host)):
         if hosts and not principals:
+            if not like_kafka:
+                reason = f"it only limits {option}. Add the principal, or {option} 'User:*' for all users"
+                raise typer.BadParameter(reason, param_hint=f"{option}-host")
             say_no_effect(f"{option}-host", f"it only limits {option}, as in {option} 'User:*'")
 
 
@@ -251,7 +252,10 @@ def delete_acls(
     operation: Operations = None,
     producer: AsProducer = False,
     consumer: AsConsumer = False,
-    pattern: Patterns = Pattern.LITERAL,
+    pattern: Annotated[
+        Pattern | None,
+        typer.Option(case_sensitive=False, help=f"{_PATTERN_HELP} Default: literal, or any without a resource."),
+    ] = None,
     as_json: Json = False,
 ) -> None:
     """Delete the access control entries that match all options, and print them.
@@ -261,12 +265,22 @@ def delete_acls(
       millstream acls delete --principal User:alice
       millstream acls delete --allow User:bob --operation read --topic web- --pattern prefixed
     """
+    if principal and (allow or deny):
+        raise typer.BadParameter(
+            "it includes entries that deny: use it, or --allow and --deny", param_hint="--principal"
+        )
+    tool = current_tool()
+    # Kafka's tool deletes only the entries that the same options create. It asks first, unless it has --force.
+    _check_hosts(allow, allow_host, deny, deny_host, like_kafka=tool is not None and tool.has("--force"))
+    hosts: list[str | None] = ["*" if tool else None]
+    if tool and (allow or deny) and not (operation or producer or consumer):
+        operation = [Operation.ALL]
+    pattern = pattern or (Pattern.LITERAL if resources else Pattern.ANY)
     whom: list[Whom] = [(ANY, each, None) for each in principal or ()]
-    whom += product([AclEffect.ALLOW], allow or (), allow_host or _ANY_HOST)
-    whom += product([AclEffect.DENY], deny or (), deny_host or _ANY_HOST)
+    whom += product([AclEffect.ALLOW], allow or (), allow_host or hosts)
+    whom += product([AclEffect.DENY], deny or (), deny_host or hosts)
     if not resources and not whom:
         raise typer.BadParameter("name a principal or a resource, such as --topic")
-    _note_unused_hosts(allow, allow_host, deny, deny_host)
     if producer or consumer:
         filters = [
             each
@@ -294,7 +308,7 @@ def _filters(
         DeleteAclsFilter(
             resource_type_filter=resource,
             resource_name_filter=name,
-            pattern_type_filter=_PATTERNS[pattern] if name else ANY,
+            pattern_type_filter=_PATTERNS[pattern],
             principal_filter=principal,
             host_filter=host,
             operation=operation,

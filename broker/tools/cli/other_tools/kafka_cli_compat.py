@@ -38,7 +38,6 @@ from millstream.broker.tools.cli.kafka_tools.arguments import tool_arguments
 from millstream.broker.tools.cli.kafka_tools.invocation import TIMEOUT_S, current_tool
 from millstream.broker.tools.cli.other_tools.kafka_cli_options import (
     ACTIONS,
-    NEEDED,
     OVERRULED,
     TRANSLATIONS,
     Translation,
@@ -225,9 +224,6 @@ def _report_pointless_options(
     for option, other in OVERRULED.get(command, {}).items():
         if option in given and other in given:
             say_no_effect(typed_names.get(option, option), f"{typed_names.get(other, other)} overrules it")
-    for option, other in NEEDED.get(command, {}).items():
-        if option in given and other not in given:
-            say_no_effect(option, f"it only applies to the principals of {other}")
 
 
 def refuse_repeated_options(

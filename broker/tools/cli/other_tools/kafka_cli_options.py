@@ -227,10 +227,6 @@ OVERRULED: Mapping[str, Mapping[str, str]] = {
     "mirrors promote": {"--wait": "--dry-run"},
     "users set": {"--bootstrap-server": "--data"},
 }
-# By command: an option, and the one without which it is pointless.
-NEEDED: Mapping[str, Mapping[str, str]] = {
-    command: {"--allow-host": "--allow", "--deny-host": "--deny"} for command in ("acls create", "acls delete")
-}
 
 # Kafka's tools have an option for these actions (`--list`), or a subcommand that may follow other options. Ours have a
 # subcommand, which comes first.

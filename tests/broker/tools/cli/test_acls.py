@@ -140,8 +140,52 @@ def test_error_says_that_the_valid_entries_were_created(acls: Run) -> None:
     assert listed(acls("delete --principal User:half --json")) == ["User:half * allow all topic literal half"]
 
 
-def test_host_without_its_principal_gets_a_note(secured: BrokerProcess, capfd: pytest.CaptureFixture[str]) -> None:
-    options = ["--allow", "User:host", "--deny-host", "10.0.0.1", "--topic", "host", "-b", secured.bootstrap]
-    for command in ("create", "delete"):
-        assert run(["acls", command, *options]) == 0
+@pytest.mark.parametrize(
+    "line",
+    [
+        "acls create --allow User:bob --deny-host 10.0.0.1",
+        "acls create --deny User:bob --allow-host 10.0.0.1",
+        "acls delete --allow-host 10.0.0.1",
+        "acls delete --principal User:eve --allow-host 10.0.0.1",
+        "acls delete --principal User:eve --allow User:eve",
+        "kafka-acls --remove --allow-host 10.0.0.1",
+    ],
+)
+def test_option_that_would_not_limit_the_command_is_refused(acls, secured, line):
+    acls("create --deny User:eve --topic hosts")
+
+    assert run([*line.split(), "--topic", "hosts", "-b", secured.bootstrap])
+
+    assert listed(acls("delete --topic hosts --json")) == ["User:eve * deny all topic literal hosts"]
+
+
+def test_kafkas_tool_ignores_a_host_without_its_principal(acls, secured, capfd):
+    options = ["--allow-principal", "User:host", "--deny-host", "10.0.0.1", "--topic", "host", "-b", secured.bootstrap]
+    for action in (["--add"], ["--remove", "--force"]):
+        assert run(["kafka-acls", *action, *options]) == 0
         assert "--deny-host has no effect" in capfd.readouterr().err
+    assert listed(acls("list --principal User:host --json")) == []
+
+
+def test_kafkas_tool_deletes_only_the_entry_that_its_options_create(acls, secured):
+    for options in ("", " --deny-host 10.0.0.1", " --operation write"):
+        acls(f"create --deny User:exact --topic t{options}")
+
+    assert (
+        run(["kafka-acls", "--remove", "--deny-principal", "User:exact", "--topic", "t", "-b", secured.bootstrap]) == 0
+    )
+
+    assert listed(acls("delete --deny User:exact --topic t --json")) == [
+        "User:exact * deny write topic literal t",
+        "User:exact 10.0.0.1 deny all topic literal t",
+    ]
+
+
+def test_pattern_limits_a_filter_without_a_resource(acls):
+    literal, prefixed = [f"User:kinds * deny all topic {each} t" for each in ("literal", "prefixed")]
+    for pattern in ("literal", "prefixed"):
+        acls(f"create --deny User:kinds --topic t --pattern {pattern}")
+
+    assert listed(acls("list --principal User:kinds --pattern prefixed --json")) == [prefixed]
+    assert listed(acls("delete --principal User:kinds --pattern literal --json")) == [literal]
+    assert listed(acls("delete --principal User:kinds --json")) == [prefixed]
