@@ -10,10 +10,10 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, alter_quotas, comparable, describe_quotas
 from millstream.broker.tools.cli.kafka_tools import configs_output
-from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
+from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool
 from millstream.broker.tools.cli.options import Json, parse_settings, with_options
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
-from millstream.broker.tools.cli.output import counted, say, show_result, show_rows, warn
+from millstream.broker.tools.cli.output import counted, say, show_result, show_rows
 from millstream.protocol import KafkaError
 
 app = typer.Typer(
@@ -88,6 +88,9 @@ def set_quotas(
         ),
     ],
     entity: Entity,
+    as_written: Annotated[
+        bool, typer.Option("--as-written", help="Accept a user whose name begins with User:.")
+    ] = False,
     as_json: Json = False,
 ) -> None:
     """Set quotas for a user, a client id or both, or for an IP address. They apply to each broker.
@@ -100,9 +103,11 @@ def set_quotas(
     """
     values = parse_settings(_items(quotas), option="QUOTA=VALUE")
     changes = {key: _number(value) for key, value in values.items()}
+    user = dict(entity).get("user") or ""
+    if user.startswith("User:") and not as_written and not current_tool():
+        reason = f"unlike in ACLs, names have no prefix here: use {user.removeprefix('User:')}, or add --as-written"
+        raise typer.BadParameter(reason, param_hint="--user")
     _alter(client, entity, changes)
-    if (user := dict(entity).get("user")) and user.startswith("User:"):
-        warn(f"this does not limit the user {user.removeprefix('User:')}: unlike in ACLs, names have no prefix here")
     show_result({"set": len(changes)}, f"Set {counted(len(changes), 'quota')}.", as_json=as_json)
 
 

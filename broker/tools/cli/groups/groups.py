@@ -29,7 +29,7 @@ from millstream.broker.tools.cli.groups.lag_causes import Explanation, explain
 from millstream.broker.tools.cli.groups.pausing import pause, resume, sentences
 from millstream.broker.tools.cli.groups.redrive import redrive
 from millstream.broker.tools.cli.groups.reset_offsets import reset_offsets
-from millstream.broker.tools.cli.groups.selection import AllGroups, chosen_groups
+from millstream.broker.tools.cli.groups.selection import AllGroups, chosen_groups, require_complete
 from millstream.broker.tools.cli.kafka_tools import groups_output
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, NamesOnly, parse_partitions
@@ -119,18 +119,18 @@ def list_all(
         }
         for group in list_groups(client)
     ]
-    warn_if_incomplete(client, CONSUMER_OFFSETS, "groups may be missing")
+    is_complete = not warn_if_incomplete(client, CONSUMER_OFFSETS, "groups may be missing")
     rows = [row for row in rows if all(row[key].lower() in words for key, words in wanted.items() if words)]
     if tool := imitated_tool():
         groups_output.show_list(tool, rows)
         return
     if names:
         show(*(row["group"] for row in rows))
-        return
-    columns = {"group": "GROUP", "state": "STATE", "type": "TYPE", "protocol_type": "PROTOCOL"}
-    show_rows(
-        rows, columns=columns, as_json=as_json, empty="No group matches." if state or kind else "There are no groups."
-    )
+    else:
+        columns = {"group": "GROUP", "state": "STATE", "type": "TYPE", "protocol_type": "PROTOCOL"}
+        empty = "No group matches." if state or kind else "There are no groups."
+        show_rows(rows, columns=columns, as_json=as_json, empty=empty if is_complete else "No group was found.")
+    require_complete(is_complete)
 
 
 def _words(text: str, known: tuple[str, ...], option: str) -> set[str]:

@@ -11,13 +11,13 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.configs import Alterations, alter_configs
+from millstream.broker.client.configs import Alterations, alter_configs, describe_configs, is_set
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import is_share_group
 from millstream.broker.client.share_groups import ShareOffset
 from millstream.broker.config.group_configs import PAUSE
 from millstream.broker.tools.cli.options import Json
-from millstream.broker.tools.cli.output import show_result, warn
+from millstream.broker.tools.cli.output import show_result
 from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ResourceType
 
@@ -46,13 +46,13 @@ def resume(client: Client, group: Group, as_json: Json = False) -> None:
     Example:
       millstream groups resume thumbnails
     """
-    alter_configs(client, ResourceType.GROUP, group, Alterations(delete=[PAUSE]), validate_only=False)
-    message = f"Resumed {group}."
     with suppress(KafkaError):  # the user may be allowed to change the group's settings, but not to describe it
-        if not is_share_group(client, group):
-            warn(f"there is no share group {group}, so nothing was resumed")
-            message = ""
-    show_result({"group": group, "paused": False}, message, as_json=as_json)
+        # A group can have this setting before its first member.
+        settings = describe_configs(client, ResourceType.GROUP, group, keys=[PAUSE])
+        if not is_share_group(client, group) and not any(map(is_set, settings)):
+            raise ClientError(f"there is no share group {group}")
+    alter_configs(client, ResourceType.GROUP, group, Alterations(delete=[PAUSE]), validate_only=False)
+    show_result({"group": group, "paused": False}, f"Resumed {group}.", as_json=as_json)
 
 
 def sentences(topic: str, index: int, offset: ShareOffset) -> list[str]:

@@ -28,9 +28,13 @@ class ChosenGroups(NamedTuple):
     is_complete: bool = True
 
     def require_complete(self) -> None:
-        """Raises ClientError if groups may have been left out. Call it after the work on the others."""
-        if not self.is_complete:
-            raise ClientError("groups without a coordinator were left out: run this again when the cluster is healthy")
+        require_complete(self.is_complete)
+
+
+def require_complete(is_complete: bool) -> None:
+    """Raises ClientError if groups may have been left out. Call it after the work on the others."""
+    if not is_complete:
+        raise ClientError("groups without a coordinator were left out: run this again when the cluster is healthy")
 
 
 def is_consumer_group(group_type: str, protocol_type: str) -> bool:

@@ -17,6 +17,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import commit_offsets
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.reassignments import reassign
+from millstream.broker.config.group_configs import PAUSE
 from millstream.broker.extensions.schemas.values.record_lines import NO_SCHEMAS, InputFormat, line_parser
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
@@ -396,7 +397,6 @@ def test_running_node_is_not_removed_from_the_cluster(millstream: Run) -> None:
 @pytest.mark.parametrize(
     ("command", "said"),
     [
-        ("groups resume misspelled", "Warning: there is no share group misspelled, so nothing was resumed."),
         ("configs describe topic idle -k retention.ms -k retention.msec", "There is no setting retention.msec."),
         ("partitions cancel idle", "None of these partitions is moving."),
     ],
@@ -408,6 +408,13 @@ def test_command_says_which_name_had_no_effect(
 
     assert run([*command.split(), "-b", broker.bootstrap]) == 0
     assert capfd.readouterr().err == f"{said}\n"
+
+
+def test_only_a_group_that_exists_or_is_paused_is_resumed(millstream: Run) -> None:
+    assert "there is no share group early" in millstream("groups", "resume", "early", code=1)
+
+    millstream("configs", "alter", "group", "early", "--set", f"{PAUSE}=true")
+    millstream("groups", "resume", "early")
 
 
 def test_refused_move_says_that_the_others_were_started(millstream: Run, broker: BrokerProcess) -> None:

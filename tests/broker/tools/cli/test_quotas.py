@@ -69,12 +69,14 @@ def test_delete_counts_only_the_quotas_that_the_entity_had(quotas: Run) -> None:
     assert json.loads(quotas("delete connection_creation_rate --ip 2001:db8:0::9 --json")) == {"deleted": 1}
 
 
-def test_user_with_the_prefix_of_acls_gets_a_warning(broker: BrokerProcess, capfd: pytest.CaptureFixture[str]) -> None:
+def test_user_with_the_prefix_of_acls_is_refused_unless_it_is_meant(broker, capfd):
     named = ["--user", "User:erin", "-b", broker.bootstrap]
 
-    assert run(["quotas", "set", "producer_byte_rate=1", *named]) == 0
+    assert run(["quotas", "set", "producer_byte_rate=1", *named]) == 2
+    assert run(["quotas", "list", "--json", *named]) == 0
+    assert capfd.readouterr().out == "[]\n"
 
-    assert "does not limit the user erin" in capfd.readouterr().err
+    assert run(["quotas", "set", "producer_byte_rate=1", "--as-written", *named]) == 0
     assert run(["quotas", "delete", "producer_byte_rate", *named]) == 0
 
 
