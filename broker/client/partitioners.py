@@ -75,7 +75,7 @@ class PartitionerCheck:
         harm = "a tombstone could miss its key" if is_tombstone else "a key could get into a second partition"
         if fitting:
             return f"{harm}, because the keys of {topic} fit librdkafka's partitioner, and not Java's"
-        if is_tombstone or self._is_compacted():
+        if is_tombstone or _is_compacted(self._client, topic):
             return f"{harm}, because the keys of {topic} fit neither Java's nor librdkafka's partitioner"
         return ""
 
@@ -98,9 +98,19 @@ class PartitionerCheck:
             raise ClientError("no records have arrived in time")
         return keys
 
-    def _is_compacted(self) -> bool:
-        try:
-            found = describe_configs(self._client, ResourceType.TOPIC, self._topic, keys=["cleanup.policy"])
-        except (ClientError, KafkaError):
-            return True  # the user may not read the settings, and a wrong refusal loses nothing
-        return any("compact" in (each.value or "") for each in found)
+
+def is_filled_and_compacted(client: Client, topic: str) -> bool:
+    """Whether more partitions would leave old values of keys behind for ever. True if that is unknown."""
+    if not _is_compacted(client, topic):
+        return False
+    partitions = [(topic, index) for index in client.partitions(topic)]
+    led = client.with_leader(partitions)
+    return led != partitions or first_offsets(client, led) != end_offsets(client, led)
+
+
+def _is_compacted(client: Client, topic: str) -> bool:
+    try:
+        found = describe_configs(client, ResourceType.TOPIC, topic, keys=["cleanup.policy"])
+    except (ClientError, KafkaError):
+        return True  # the user may not read the settings, and a wrong refusal loses nothing
+    return any("compact" in (each.value or "") for each in found)

@@ -219,7 +219,7 @@ def test_deletion_gets_a_warning_and_coordinators_begin_again(new, said, caplog)
     store_state(new)
 
     for name, others in {SHARE_GROUP_STATE: "", TRANSACTION_STATE: "", CONSUMER_OFFSETS: SHARE_GROUP_STATE}.items():
-        assert f"deleting {name} has also deleted" in said(new, f"topics delete {name} {others}")
+        assert f"deleting {name} has also deleted" in said(new, f"topics delete {name} {others} --yes")
         store_state(new)
         assert_state_is_kept(new)
         assert f"deleting {name}" in caplog.text

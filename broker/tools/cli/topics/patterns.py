@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Annotated
 
 import typer
@@ -76,11 +76,15 @@ def chosen_topics(
     *,
     internal: bool,
     may_be_none: bool = False,
+    needs_name: Callable[[str], object] = lambda topic: False,
 ) -> list[str]:
-    """The named topics, and those that match. Raises UnknownTopic if the patterns match nothing."""
+    """The named topics, and those that match, unless `needs_name` is true for them.
+
+    Raises UnknownTopic if the patterns match nothing."""
     if not names and not patterns:
         raise typer.BadParameter("name a topic, such as orders, or use --matching 'orders.*'", param_hint="TOPIC")
     found = matching_topics(client, patterns, internal=internal) if patterns else []
+    found = [topic for topic in found if not needs_name(topic)]
     if patterns and not found and not may_be_none:
         raise UnknownTopic(f"no topic matches the regular expression {' or '.join(patterns)}")
     return list(dict.fromkeys([*(names or ()), *found]))

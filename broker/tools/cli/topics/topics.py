@@ -13,17 +13,21 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError, UnknownTopic, check
 from millstream.broker.client.offsets import end_offsets, first_offsets, list_offsets
+from millstream.broker.client.partitioners import is_filled_and_compacted
 from millstream.broker.client.reassignments import reassignments
 from millstream.broker.client.topics import add_partitions
 from millstream.broker.client.topics import create_topic as send_create
 from millstream.broker.client.topics import delete_topics as send_delete
-from millstream.broker.metadata.state_topics import StateChange, warn_of_change
+from millstream.broker.metadata import name_some
+from millstream.broker.metadata.state_topics import STATE_OF, StateChange, warn_of_change
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_of_settings
-from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
+from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool
 from millstream.broker.tools.cli.kafka_tools.topics_output import Moves, show_creation, show_topics
 from millstream.broker.tools.cli.options import (
     Json,
     NamesOnly,
+    Yes,
+    confirm,
     did_you_mean,
     named_partitions,
     parse_settings,
@@ -49,6 +53,7 @@ from millstream.protocol.messages.list_offsets import EARLIEST, EARLIEST_LOCAL, 
 from millstream.protocol.messages.metadata import MetadataResponseTopic
 
 NO_LEADER = -1
+_MIRROR_STATE = re.compile(r"__mirror_late_records|mirror-offsets\..+\.internal")
 _TIERED_COLUMNS = {"earliest": "EARLIEST", "earliest_local": "EARLIEST LOCAL"}
 
 app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="List, create, describe, alter, empty and delete topics.")
@@ -90,7 +95,7 @@ def list_topics(
         if internal or not topic.is_internal
     ]
     if matching:
-        rows = [row for row in rows if row["topic"] in wanted]
+        rows = [row for row in rows if row["topic"] in wanted and (internal or not _state_in(str(row["topic"])))]
     if names:
         show(*(str(row["topic"]) for row in rows))
         return
@@ -327,20 +332,25 @@ def alter_topic(
     topic: Annotated[str | None, typer.Argument(help="Name of the topic.")] = None,
     matching: Matching = None,
     if_exists: IfExists = False,
+    yes: Yes = False,
     as_json: Json = False,
 ) -> None:
     """Add partitions to a topic. To change its settings, use `millstream configs alter`.
 
-    New records may then go to another partition than older records with the same key. --matching leaves out internal
-    topics.
+    New records may then go to another partition than older records with the same key. So the command asks for a
+    confirmation if a compacted topic has records. --matching leaves out internal topics and `_schemas`.
 
     \b
     Example:
       millstream topics alter orders --partitions 12
     """
     altered, failures = [], []
-    names = chosen_topics(client, None if topic is None else [topic], matching, internal=False, may_be_none=if_exists)
-    for name in _existing(client, names) if if_exists else names:
+    named = None if topic is None else [topic]
+    names = chosen_topics(client, named, matching, internal=False, may_be_none=if_exists, needs_name=_state_in)
+    existing = _existing(client, names)
+    if not yes and not current_tool():
+        _confirm_moving_keys(client, existing, partitions)
+    for name in existing if if_exists else names:
         try:
             add_partitions(client, name, partitions)
         except KafkaError as error:
@@ -355,17 +365,30 @@ def alter_topic(
     raise_all(failures)
 
 
+def _confirm_moving_keys(client: Client, topics: list[str], partitions: int) -> None:
+    # Brokers themselves refuse more partitions for an internal topic that is in use.
+    found = [each for each in client.topics(topics) if len(each.partitions) < partitions and not each.is_internal]
+    if names := [each.name for each in found if each.name and is_filled_and_compacted(client, each.name)]:
+        say(
+            f"Keys of {name_some(names)} would move to other partitions. If compaction is on, it then keeps their old "
+            "values for ever, and tombstones do not delete them."
+        )
+        confirm("move keys", otherwise="no partition was added")
+
+
 @app.command("delete", cls=KafkaCommand)
 def delete_topics(
     client: Client,
     topics: Names = None,
     matching: Matching = None,
     if_exists: IfExists = False,
+    yes: Yes = False,
     as_json: Json = False,
 ) -> None:
     """Delete topics with all their records.
 
-    --matching leaves out internal topics. `millstream topics list --matching` shows what it would delete.
+    Internal topics, `_schemas` and the topics with the progress of mirrors need their names and a confirmation.
+    `millstream topics list --matching` shows what --matching would delete.
 
     A broker that is down meanwhile keeps its copies, in directories whose names end with `-stray`.
 
@@ -374,9 +397,13 @@ def delete_topics(
       millstream topics delete orders payments
       millstream topics delete --matching 'test-.*'
     """
-    topics = chosen_topics(client, topics, matching, internal=False, may_be_none=if_exists)
+    topics = chosen_topics(client, topics, matching, internal=False, may_be_none=if_exists, needs_name=_state_in)
     existing = {found.name or "" for found in client.topics(None)}
     wanted = [topic for topic in topics if topic in existing or not if_exists]
+    losses = [f"{topic} stores {_state_in(topic)}" for topic in wanted if topic in existing and _state_in(topic)]
+    if losses and not yes and not current_tool():
+        say(f"{', and '.join(losses)}. This state cannot be restored.")
+        confirm("delete state", otherwise="nothing was deleted")
     response = send_delete(client, wanted)
     failures = []
     for result in response.responses:
@@ -394,6 +421,11 @@ def delete_topics(
         as_json=as_json,
     )
     raise_all(failures)
+
+
+def _state_in(topic: str) -> str:
+    """What coordinators, the schema registry or mirrors store in a topic. Empty for the topics of users."""
+    return "the progress of mirrors" if _MIRROR_STATE.fullmatch(topic) else STATE_OF.get(topic, "")
 
 
 _NAMED_TIMES = {
