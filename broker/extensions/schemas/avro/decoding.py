@@ -17,9 +17,11 @@ from typing import Any
 from fastavro import parse_schema, schemaless_reader
 from fastavro.read import LOGICAL_READERS
 
+from millstream.broker.extensions.schemas.avro.doubts import is_refused
 from millstream.broker.extensions.schemas.avro.encoding import (
     DURATION,
     DURATION_PARTS,
+    RAW_BYTES,
     decimal_text,
     in_union,
     is_duration,
@@ -125,10 +127,10 @@ def _time(schema: AvroType, number: int) -> int | str:
     return number
 
 
-def _bytes(schema: AvroType, data: bytes) -> str | dict[str, int]:
+def _bytes(schema: AvroType, data: bytes) -> str | dict[str, int] | dict[str, str]:
     if is_duration(schema):
         return dict(zip(DURATION_PARTS, DURATION.unpack(data), strict=True))
+    text = data.decode("latin-1")  # as in Avro's own JSON
     if schema.properties.get("logicalType") == "decimal":
-        with suppress(ValueError):  # Avro ignores a logical type that is not valid
-            return decimal_text(schema, data)
-    return data.decode("latin-1")  # as in Avro's own JSON
+        return decimal_text(schema, data) or {RAW_BYTES: text}
+    return {RAW_BYTES: text} if schema.properties and is_refused(schema, text) else text

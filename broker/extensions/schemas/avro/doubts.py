@@ -5,11 +5,10 @@ valid as raw bytes, and a time in the wrong unit is a valid number. Likewise, a 
 
 | input | result |
 |---|---|
-| a decimal of five or more characters with a comma or a currency; a Unix time in quotation marks | refused |
-| other printable text as a decimal | raw bytes, with a warning |
-| a time in another unit, with a zone that its type lacks, or with too many digits | a warning |
-| a text that fits only the type below `uuid`, `duration` or `big-decimal` | a warning |
-| a wrapped or nearly matching record that a union reads as a map; a number that is rounded | a warning |
+| text that is no number as a decimal; printable text as a `uuid`, `duration` or `big-decimal` in bytes | refused |
+| a time in quotation marks that would be misread, or has a zone that its type lacks | refused |
+| a wrapped or nearly matching record that a union would read as a map | refused |
+| a time in another unit, or with too many digits; a `uuid` string that is no UUID | a warning |
 | a mistyped decimal, time or symbol in a union with a string | the string |
 """
 
@@ -22,14 +21,8 @@ from decimal import Decimal, InvalidOperation
 from typing import Any
 
 from millstream.broker.extensions.schemas.avro.schema import AvroType
-from millstream.broker.extensions.schemas.values.doubts import Doubt, count_near_fields
+from millstream.broker.extensions.schemas.values.doubts import Doubt, count_near_fields, wrong
 
-# Shorter texts that look like an amount, such as "1,5", are too often the raw bytes of a real number.
-REFUSED_AMOUNT_LENGTH_MIN = 5
-# The group is not possessive, because Python 3.11.2 then fails to match "5 EUR".
-_AMOUNT = re.compile(r"-?(?:[$£¥] ?-?)?[0-9]++(?:[.,' \xa0][0-9]++)*(?: ?[$£¥%]| [A-Z]{3})?")
-# What a person or a spreadsheet writes. Most raw numbers have a control character.
-_TYPED = re.compile(r"[ -~\xa0-\xff]*+|[\t\r\n]*+[ -~]{3,}+[\t\r\n]*+")
 _UUID = re.compile(r"[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 
 # By the suffix of a logical type: the name of the unit, and its digits in the fraction of a second.
@@ -47,13 +40,13 @@ _DAY = re.compile(r"[0-9]{4}-?(?:[0-9]{2}-?[0-9]{2}|W[0-9]{2}(?:-?[0-9])?)")
 _USUAL_TIMESTAMP = re.compile(r"....-..-..T..:..:..(?:\.[0-9]{1,3}0*)?(?:Z|[+-]..:..)?")
 _FRACTION = re.compile(r"([0-9:]+)[.,]([0-9]+)")
 
-_DECIMAL_FORM = 'write only digits and a point, such as "12.50"'
-_RAW_DECIMAL = Doubt(f"is no number, so its characters are stored as the raw bytes of a decimal: {_DECIMAL_FORM}")
+_RAW_FORM = 'Raw bytes need the form {"@bytes": TEXT}'
+_NO_DECIMAL = wrong(f'is no decimal number: write only digits and a point, such as "12.50". {_RAW_FORM}')
 _UUID_FORM = 'write a UUID such as "123e4567-e89b-12d3-a456-426614174000"'
 _RAW_FORMS = {
     "uuid": _UUID_FORM,
     "duration": 'write an object such as {"months": 0, "days": 1, "milliseconds": 0}',
-    "big-decimal": "write the bytes of a big-decimal as in Avro's own JSON",
+    "big-decimal": "a big-decimal can only be written as bytes",
 }
 
 
@@ -65,21 +58,21 @@ def logical_doubt(schema: AvroType, value: Any) -> Doubt | None:
     if schema.kind == "string" and logical == "uuid" and not _UUID.fullmatch(value):
         return Doubt(f"is stored as it is, but consumers may fail to read it: {_UUID_FORM}")
     if schema.kind == "fixed" and isinstance(value, dict) and any(isinstance(each, bool) for each in value.values()):
-        return Doubt("has true or false as a part of its duration, which is stored as 1 or 0: write whole numbers")
+        return wrong("has true or false as a part of its duration: write whole numbers")
     if schema.kind not in ("bytes", "fixed") or not isinstance(value, str):
         return None
     if logical == "decimal":
-        return _decimal_doubt(value)
+        return None if _is_decimal(value) else _NO_DECIMAL
     is_raw = logical == "big-decimal" or (schema.kind == "fixed" and len(value) == schema.size)
     if logical in _RAW_FORMS and is_raw and value.isascii() and value.isprintable():
-        return Doubt(f"is stored as raw bytes, one for each character: {_RAW_FORMS[logical]}")
+        return wrong(f"would be stored as raw bytes, one for each character: {_RAW_FORMS[logical]}. {_RAW_FORM}")
     return None
 
 
-def is_last_resort(schema: AvroType, text: str) -> bool:
-    """Whether another branch of a union should get a text that the branch `schema` accepts."""
+def is_refused(schema: AvroType, text: str) -> bool:
+    """Whether a text that fits `schema` would be stored as something else."""
     doubt = logical_doubt(schema, text)
-    return doubt is not None and (doubt.is_wrong or doubt is _RAW_DECIMAL)
+    return doubt is not None and doubt.is_wrong
 
 
 def map_doubt(passed_over: Iterable[AvroType], value: dict[str, Any]) -> Doubt | None:
@@ -88,25 +81,21 @@ def map_doubt(passed_over: Iterable[AvroType], value: dict[str, Any]) -> Doubt |
         fields = {field.name for field in branch.fields}
         # The first test spares a large map the comparison of its keys.
         if len(value) < 2 * len(fields) and len(value) < 2 * count_near_fields(value.keys(), fields):
-            return Doubt(
-                f"is stored as a map, although it nearly matches the record {branch.name}: "
+            return wrong(
+                f"would be stored as a map, although it nearly matches the record {branch.name}: "
                 'correct its fields, or write {"@type": "map", "value": VALUE}',
                 is_about_choice=True,
             )
     return None
 
 
-def _decimal_doubt(text: str) -> Doubt | None:
+def _is_decimal(text: str) -> bool:
     try:
         Decimal(text)
     except InvalidOperation:
-        if len(text) >= REFUSED_AMOUNT_LENGTH_MIN and _AMOUNT.fullmatch(text):
-            return Doubt(f"is no decimal number: {_DECIMAL_FORM}", is_wrong=True)
-        return _RAW_DECIMAL if _TYPED.fullmatch(text) else None
+        return False
     # Python ignores underscores, and control characters that are white space.
-    if "_" in text or not text.isprintable():
-        return Doubt(f"is read as a number, although it may be the raw bytes of a decimal: {_DECIMAL_FORM}")
-    return None
+    return "_" not in text and text.isprintable()
 
 
 def _time_number_doubt(logical: str, number: int) -> Doubt | None:
@@ -135,19 +124,19 @@ def _time_text_doubt(logical: str, text: str) -> Doubt | None:
         return None
     if "time-" in logical:
         if text.isdecimal():
-            return Doubt('is read as hours, minutes and seconds: write "12:00:00", or a number without quotation marks')
+            return wrong('is a number in quotation marks: remove them, or write a time such as "12:00:00"')
         if time.fromisoformat(text).utcoffset():
-            return Doubt(f"loses its time zone, because a {logical} has none: leave out the zone")
+            return wrong(f"would lose its time zone, because a {logical} has none: leave out the zone")
         return _fraction_doubt(logical, text)
     if _QUOTED_TIMESTAMP.fullmatch(text):
-        return Doubt("is a number in quotation marks: remove them, or write it in ISO 8601", is_wrong=True)
+        return wrong("is a number in quotation marks: remove them, or write it in ISO 8601")
     rest = _DAY.sub("", text, count=1)
     if logical == "date":
-        return Doubt('loses its last characters: write a date such as "2026-01-31"') if rest else None
+        return wrong('would lose its last characters: write a date such as "2026-01-31"') if rest else None
     if rest and rest[0] in "+-0123456789":
-        return Doubt('has no T after its date, so its time of day may be misread: write "2026-01-31T12:00:00"')
+        return wrong('has no T after its date: write "2026-01-31T12:00:00"')
     if logical.startswith("local-") and datetime.fromisoformat(text).utcoffset():
-        return Doubt(f"is converted to UTC, because a {logical} has no time zone: leave out the zone")
+        return wrong(f"would be converted to UTC, because a {logical} has no time zone: leave out the zone")
     return _fraction_doubt(logical, rest[1:])
 
 
@@ -156,7 +145,7 @@ def _fraction_doubt(logical: str, time_of_day: str) -> Doubt | None:
     if found is None or not (fraction := found[2].rstrip("0")):
         return None
     if len(found[1]) < len("120000"):
-        return Doubt('has a point before its seconds, but what follows is read as a part of a second: write "12:30:00"')
+        return wrong('has a point before its seconds: write "12:30:00"')
     unit, digits = _UNITS[logical.rpartition("-")[2]]
     if len(fraction) > digits:
         return Doubt(f"is cut to whole {unit}: write at most {digits} digits after the point")

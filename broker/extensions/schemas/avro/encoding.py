@@ -5,8 +5,8 @@ The value of a union can be written in three ways:
 - With the name of its type, as in Avro's own JSON: `{"string": "a@b.c"}`.
 - As `{"@type": "string", "value": "a@b.c"}`, where the second way could also mean a map or record of the union.
 
-Dates, times and decimal numbers are text, or the numbers that Avro stores. doubts.py finds the values that
-fit only by accident.
+Dates, times and decimal numbers are text, or the numbers that Avro stores. `{"@bytes": TEXT}` gives the raw bytes of
+any logical type. doubts.py finds the values that fit only by accident.
 
 fastavro decodes values, but does not encode them. It chooses other branches of unions, such as a float that rounds the
 number, and writes some wrong values without an error, such as "false" for a boolean. So this module would still have to
@@ -23,9 +23,9 @@ from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal, InvalidOpera
 from typing import Any
 from uuid import UUID
 
-from millstream.broker.extensions.schemas.avro.doubts import is_last_resort, logical_doubt, map_doubt
+from millstream.broker.extensions.schemas.avro.doubts import is_refused, logical_doubt, map_doubt
 from millstream.broker.extensions.schemas.avro.schema import NOT_FINITE, AvroType
-from millstream.broker.extensions.schemas.values.doubts import Doubt, rounding_doubt
+from millstream.broker.extensions.schemas.values.doubts import Doubt, rounding_doubt, wrong
 from millstream.protocol.records.varint import encode_varint
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -36,6 +36,7 @@ _UNITS = {"millis": 1000, "micros": 1}
 _EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[])
 DURATION = struct.Struct("<III")
 DURATION_PARTS = ("months", "days", "milliseconds")
+RAW_BYTES = "@bytes"
 DECIMAL_DIGITS_MAX = 4000
 # How many levels of a nested value are checked to choose its branch of a union. Without a limit, recursive types take
 # exponential time.
@@ -67,9 +68,10 @@ _TIME_FORMS = {
     "local-timestamp-micros": 'a time such as "2026-01-31T12:00:00", or the number of microseconds since 1970',
     "local-timestamp-nanos": "the number of nanoseconds since 1970",
 }
-_NO_UNICODE = Doubt("has half of a surrogate pair, so consumers may fail to read it: write whole characters")
-_NAME_AS_KEY = Doubt(
-    'is stored as a map or record, but its key also names a branch of the union: write {"@type": NAME, "value": VALUE}'
+_NO_UNICODE = wrong("has half of a surrogate pair, which is not UTF-8: write whole characters")
+_NAME_AS_KEY = wrong(
+    'fits a map or record, but its key also names a branch of the union: write {"@type": NAME, "value": VALUE}',
+    is_about_choice=True,
 )
 
 # Collects the doubts about a value. None turns the search off, as for the defaults of a schema.
@@ -203,10 +205,6 @@ def _write_union(out: bytearray, schema: AvroType, value: Any, place: str, doubt
         out += encode_varint(typed)
         _write(out, branches[typed], value["value"], place, doubts)
         return branches[typed], value["value"]
-    named = content = None
-    if isinstance(value, dict) and len(value) == 1:
-        [(name, content)] = value.items()
-        named = _branch_named(schema, name)
     failures = []
     indexes = _branches_to_try(schema, value)
     if len(indexes) > 1 and isinstance(value, str) and doubts is not None:
@@ -223,14 +221,13 @@ def _write_union(out: bytearray, schema: AvroType, value: Any, place: str, doubt
             continue
         for doubt in found or ():
             _note(doubts, doubt)
-        if named is not None and _may_fit(branches[named], content):
-            _note(doubts, _NAME_AS_KEY)
-        elif branches[index].kind == "map" and doubts is not None:
-            _note(doubts, map_doubt(branches[:index], value))
+        if doubts is not None:
+            _note(doubts, _choice_doubt(schema, index, value))
         out += encode_varint(index)
         out += part
         return branches[index], value
-    if named is not None:
+    if (named := _branch_of_key(schema, value)) is not None:
+        [content] = value.values()
         out += encode_varint(named)
         _write(out, branches[named], content, place, doubts)
         return branches[named], content
@@ -238,14 +235,23 @@ def _write_union(out: bytearray, schema: AvroType, value: Any, place: str, doubt
 
 
 def _fits_by_accident(branch: AvroType, text: str) -> bool:
-    return bool(branch.properties) and _may_fit(branch, text) and is_last_resort(branch, text)
+    return bool(branch.properties) and _may_fit(branch, text) and is_refused(branch, text)
+
+
+def _choice_doubt(schema: AvroType, index: int, value: Any) -> Doubt | None:
+    """The doubt whether a plain value that fits branch `index` of the union `schema` was meant for another branch."""
+    if not isinstance(value, dict):
+        return None
+    if (named := _branch_of_key(schema, value)) is not None and _may_fit(schema.branches[named], *value.values()):
+        return _NAME_AS_KEY
+    return map_doubt(schema.branches[:index], value) if schema.branches[index].kind == "map" else None
 
 
 def in_union(schema: AvroType, index: int, value: Any) -> Any:
     """The shortest JSON for `value` that the encoder writes as branch `index` of the union `schema`.
 
     That is the plain value, `{name: value}` or `{"@type": name, "value": value}`."""
-    if _typed_branch(schema, value) is None:
+    if _typed_branch(schema, value) is None and _choice_doubt(schema, index, value) is None:
         order = _branches_to_try(schema, value)
         if not any(_may_fit(schema.branches[other], value) for other in order[: order.index(index)]):
             return value
@@ -258,6 +264,10 @@ def in_union(schema: AvroType, index: int, value: Any) -> Any:
 def _typed_branch(schema: AvroType, value: Any) -> int | None:
     is_typed = isinstance(value, dict) and value.keys() == {"@type", "value"}
     return _branch_named(schema, value["@type"]) if is_typed else None
+
+
+def _branch_of_key(schema: AvroType, value: Any) -> int | None:
+    return _branch_named(schema, *value) if isinstance(value, dict) and len(value) == 1 else None
 
 
 def _branch_named(schema: AvroType, name: Any) -> int | None:
@@ -302,9 +312,7 @@ def _may_fit(schema: AvroType, value: Any, levels: int = COMPARED_LEVELS_MAX) ->
     if not levels:
         return True
     if schema.kind == "union":
-        if _typed_branch(schema, value) is not None:
-            return True
-        if isinstance(value, dict) and len(value) == 1 and _branch_named(schema, *value) is not None:
+        if _typed_branch(schema, value) is not None or _branch_of_key(schema, value) is not None:
             return True
         return any(_may_fit(schema.branches[each], value, levels) for each in _branches_to_try(schema, value))
     if schema.items is not None:
@@ -320,7 +328,7 @@ def _may_fit(schema: AvroType, value: Any, levels: int = COMPARED_LEVELS_MAX) ->
             for each in schema.fields
         )
     if isinstance(value, dict | list):
-        return is_duration(schema)
+        return is_duration(schema) or _is_raw(schema, value)
     try:
         _write(bytearray(), schema, value, "", None)
     except ValueError:
@@ -354,7 +362,9 @@ def _stored_bytes(schema: AvroType, value: Any) -> bytes | None:
 
     As in Avro's own JSON, each character of a text stands for one byte."""
     logical = schema.properties.get("logicalType")
-    if logical == "decimal":
+    if _is_raw(schema, value):
+        logical, value = None, value[RAW_BYTES]
+    elif logical == "decimal":
         with suppress(InvalidOperation):
             return _decimal_bytes(schema, Decimal(str(value)))
     if is_duration(schema) and isinstance(value, dict) and value.keys() == set(DURATION_PARTS):
@@ -372,6 +382,11 @@ def _stored_bytes(schema: AvroType, value: Any) -> bytes | None:
         # Read as raw bytes, the text has too many digits. It is probably a mistyped number, such as "12,50".
         return None
     return data
+
+
+def _is_raw(schema: AvroType, value: Any) -> bool:
+    has_raw_form = schema.kind in ("bytes", "fixed") and "logicalType" in schema.properties
+    return has_raw_form and isinstance(value, dict) and value.keys() == {RAW_BYTES}
 
 
 def is_duration(schema: AvroType) -> bool:
@@ -393,9 +408,13 @@ def _decimal_bytes(schema: AvroType, number: Decimal) -> bytes | None:
         return None
 
 
-def decimal_text(schema: AvroType, data: bytes) -> str:
-    """The inverse of `_decimal_bytes`. Raises ValueError if the scale is no number."""
-    return str(Decimal(int.from_bytes(data, "big", signed=True)).scaleb(-_scale(schema), _EXACT))
+def decimal_text(schema: AvroType, data: bytes) -> str | None:
+    """The inverse of `_decimal_bytes`. None if the bytes are no number of this type."""
+    digits = Decimal(int.from_bytes(data, "big", signed=True))
+    if data and digits.adjusted() < _precision(schema):
+        with suppress(ValueError):  # the scale is no number
+            return str(digits.scaleb(-_scale(schema), _EXACT))
+    return None
 
 
 def _precision(schema: AvroType) -> int:

@@ -2,8 +2,8 @@
 
 For example, that parser drops the characters that Base64 lacks, and takes an empty text for an empty message.
 
-Bytes with characters that Base64 lacks, and a fraction as an enum, are refused. The other changes get a warning. A word
-that is correct Base64 gets none, because an export can contain it. Nor does an unnamed number of an open enum.
+These values are refused. A time out of range is stored as it is, and gets a warning. A word that is correct Base64 is
+accepted, because an export can contain it. So is an unnamed number of an open enum.
 """
 
 from __future__ import annotations
@@ -18,11 +18,10 @@ from typing import Any, NamedTuple
 
 from google.protobuf.descriptor import FieldDescriptor
 
-from millstream.broker.extensions.schemas.values.doubts import Doubt, rounding_doubt
+from millstream.broker.extensions.schemas.values.doubts import Doubt, rounding_doubt, wrong
 
 _BASE64 = re.compile(r"[A-Za-z0-9+/_\s-]*+[=\s]*+")
 _STANDARD_ALPHABET = bytes.maketrans(b"-_", b"+/")
-_BASE64_FORM = 'write bytes in Base64, such as "aGk=" for hi'
 _FLOATS = {FieldDescriptor.TYPE_FLOAT: "float", FieldDescriptor.TYPE_DOUBLE: "double"}
 _WRAPPERS, _STRUCTS = "google/protobuf/wrappers.proto", "google/protobuf/struct.proto"
 _ANY, _TIMESTAMP, _DURATION = "google.protobuf.Any", "google.protobuf.Timestamp", "google.protobuf.Duration"
@@ -52,14 +51,14 @@ class MessageChecks:
 
     def _object_doubts(self, message: Any, value: Any) -> list[Doubt]:
         if not isinstance(value, dict):
-            return [Doubt("is empty, and is stored as a message with 0 in all fields: write null for no message")]
+            return [wrong("is no object: write null for no message, or {} for one with 0 in all fields")]
         fields = self._fields_of(message)
         found = []
         for name, content in value.items():
             if (field := fields.get(name)) is None:
                 continue  # "@type"
             if name != field.name and field.name in value and fields.get(field.name) is field:
-                found.append(Doubt(f"is also given as {name!r}, and the later one counts").inside(field.name))
+                found.append(wrong(f"is also given as {name!r}: remove one of them").inside(field.name))
             if field.check is not None and content is not None:
                 for doubt in field.check(content):
                     found.append(doubt.inside(field.name))
@@ -111,7 +110,7 @@ class MessageChecks:
         message = pool.FindMessageTypeByName(value["@type"].rpartition("/")[2])
         has_own_form = message.file.name in (_WRAPPERS, _STRUCTS) or message.full_name in (_ANY, *_WRITTEN_AS_TEXT)
         if has_own_form and value.keys() - {"@type", "value"}:
-            yield Doubt('loses its fields other than "@type" and "value": leave them out')
+            yield wrong('would lose its fields other than "@type" and "value": leave them out')
         if (check := self._message_check(message)) is not None:
             yield from check(value.get("value") if has_own_form else value)
 
@@ -127,7 +126,7 @@ class MessageChecks:
 
 def _map_doubts(key: Any, check: Check | None, content: dict[str, Any]) -> Iterator[Doubt]:
     if _is_integer(key) and len(set(map(_integer, content))) < len(content):
-        yield Doubt("has two spellings of the same key, and the later one counts")
+        yield wrong("has two spellings of the same key: remove one of them")
     if check is not None:
         yield from _list_doubts(check, content.values())
 
@@ -146,7 +145,7 @@ def _struct_doubts(value: Any) -> Iterator[Doubt]:
 
 def _float_doubts(kind: str, value: Any) -> Iterator[Doubt]:
     if isinstance(value, bool):
-        yield Doubt("is true or false, and is stored as 1 or 0: write a number")
+        yield wrong("is true or false: write a number")
     elif doubt := rounding_doubt(value, kind):
         yield doubt
 
@@ -157,24 +156,23 @@ def _integer_doubts(value: Any) -> Iterator[Doubt]:
     with suppress(InvalidOperation):
         exact = Decimal(str(value))
         if exact != (_integer(value) if isinstance(value, str) else int(exact)):
-            yield Doubt("is rounded: write a whole number without a point or an exponent")
+            yield wrong("would be rounded: write a whole number without a point or an exponent")
 
 
 def _enum_doubts(value: Any) -> Iterator[Doubt]:
     if isinstance(value, bool):
-        yield Doubt("is true or false, and is stored as 1 or 0: write a name of its enum")
+        yield wrong("is true or false: write a name of its enum")
     elif isinstance(value, float) and not value.is_integer():
-        yield Doubt("has a fraction: write a name of its enum, or a whole number", is_wrong=True)
+        yield wrong("has a fraction: write a name of its enum, or a whole number")
 
 
 def _bytes_doubts(value: str | bytes) -> Iterator[Doubt]:
     text = value if isinstance(value, str) else value.decode("latin-1")
-    if not _BASE64.fullmatch(text):
-        yield Doubt(f"is not Base64: {_BASE64_FORM}", is_wrong=True)
-        return
-    plain = text.encode().translate(_STANDARD_ALPHABET, delete=b"=\r\n")
-    if base64.b64encode(base64.b64decode(plain + b"==")).rstrip(b"=") != plain:
-        yield Doubt(f"is decoded as Base64, but seems to be plain text: {_BASE64_FORM}")
+    if _BASE64.fullmatch(text):
+        plain = text.encode().translate(_STANDARD_ALPHABET, delete=b"=\r\n")
+        if base64.b64encode(base64.b64decode(plain + b"==")).rstrip(b"=") == plain:
+            return
+    yield wrong('is not Base64: write bytes in Base64, such as "aGk=" for hi')
 
 
 def _integer(text: str) -> int:

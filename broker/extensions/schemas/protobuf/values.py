@@ -2,17 +2,19 @@
 
 A schema can define several message types. A JSON object is written as the first type if that type has all of the
 object's fields. Otherwise it is written as the only type whose JSON can have exactly these fields. If the fields do not
-identify the type, the object names it in `"@type"`. An object that only just misses the first type gets a warning.
+identify the type, or only just miss the first type, the object names it in `"@type"`.
 
-A payload identifies a nested type by its index. Each `map` field adds a hidden nested type, and serializers count these
-in three ways. Writing uses the first. Reading uses the first that fits the data. Stored values depend on this order.
-No index suits all clients, so both directions warn where Java's clients would read another type.
+A payload identifies a nested type by its indexes. Each `map` field adds a hidden nested type, and clients count these
+in three ways. Where the ways disagree, no indexes suit all clients, so the object has them in `"@indexes"`. If the data
+fits several types that its indexes can mean, it is read only if all of them give the same JSON, and without `"@type"`.
 
 | the hidden types count | who counts like this |
 |---|---|
 | always | clients that take the index from a descriptor, such as Python's and Go's |
-| never | Java's serializer with `normalize.schemas` |
+| never | JavaScript's client; Java's serializer with `normalize.schemas` |
 | only if the registered text spells them out | Java's serializer and deserializer |
+
+If the data has fields that its schema lacks, the object has `"@incomplete"`, and cannot be written back.
 
 The mapping has no form for a time outside the years 1 to 9999, or for an `Any` whose type the schema lacks. In such a
 value, these types are ordinary messages: `{"seconds": "253402300800", "nanos": 0}`, `{"type_url": "…", "value": "…"}`.
@@ -38,11 +40,11 @@ from millstream.broker.extensions.schemas.protobuf.parser import parse_proto
 from millstream.broker.extensions.schemas.protobuf.schema import decode_descriptor, parse_protobuf
 from millstream.broker.extensions.schemas.protobuf.tree import Block, within
 from millstream.broker.extensions.schemas.protobuf.url_safe_bytes import UrlSafeBytes
-from millstream.broker.extensions.schemas.values.doubts import Doubt, count_near_fields
+from millstream.broker.extensions.schemas.values.doubts import Doubt, count_near_fields, wrong
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records.varint import encode_varint, read_varint
 
-TYPE = "@type"
+TYPE, INDEXES, INCOMPLETE = "@type", "@indexes", "@incomplete"
 BUILT_IN_FILES_MAX = 100
 NAMES_IN_ERRORS_MAX = 20
 # Well-known files whose types an Any can contain, even if the schema does not import them.
@@ -58,7 +60,8 @@ _FLOAT_MAX = 3.4028235e38
 
 # The path to a message type: the index of a top-level message in the file, then one index for each level of nesting.
 Place = tuple[int, ...]
-_WAYS_TO_COUNT = _IN_DESCRIPTOR, _WITHOUT_MAPS, _IN_TEXT = range(3)
+# The consumers for each way to count.
+_WAYS_TO_COUNT = ("Python or Go", "JavaScript", "Java")
 
 
 class _Message(NamedTuple):
@@ -95,15 +98,39 @@ class ProtobufValues:
         self._messages = list(_messages([types[each.name] for each in main.message_type], in_text))
         if not self._messages:
             raise ValueError("it has no message")
-        self._by_place = [{each.places[way]: each for each in self._messages} for way in _WAYS_TO_COUNT]
+        self._by_place: dict[Place, list[_Message]] = {}
+        for each in self._messages:
+            for place in set(each.places):
+                self._by_place.setdefault(place, []).append(each)
         self._base64 = UrlSafeBytes()
 
-    def read(self, payload: bytes) -> tuple[Any, str | None]:
+    def read(self, payload: bytes) -> tuple[Any, dict[str, Any]]:
         """Decode a payload. Raises ValueError.
 
-        Returns its JSON value, and a phrase for the user if that value may differ from what was written."""
+        Returns its JSON value, and the keys that `write` needs besides the fields, such as "@type"."""
         place, data = _split(payload)
-        message = self._message_at(place, data)
+        found = self._by_place.get(place)
+        if found is None:
+            raise ValueError("belong to a message that it does not have")
+        if len(found) > 1:
+            found = [each for each in found if self._describes(each, data)] or found
+        message, *others = found
+        value, is_complete = self._read_as(message, data)
+        if any(self._read_as(each, data)[0] != value for each in others):
+            names = " or ".join([each.name for each in found])
+            raise ValueError(f"can be {names}, because clients number the messages after a map differently")
+        marks: dict[str, Any] = {}
+        if isinstance(value, dict):
+            if not others and (self._implied(value) is not message or self._nearly_matches_first(message, value)):
+                marks[TYPE] = message.name
+            if others or len(set(message.places)) > 1:
+                marks[INDEXES] = list(place)
+            if not is_complete:
+                marks[INCOMPLETE] = True
+        return value, marks
+
+    def _read_as(self, message: _Message, data: bytes) -> tuple[Any, bool]:
+        """The JSON of the data, and whether the message has all its fields."""
         for form in _FORMS:
             try:
                 parsed = self._class(message, form).FromString(data)
@@ -120,11 +147,7 @@ class ProtobufValues:
                 )
             except _JSON_ERRORS:
                 continue
-            if isinstance(value, dict) and self._implied(value) is not message:
-                value = {TYPE: message.name, **value}
-            if not _is_complete(parsed):
-                return value, "have fields that the schema lacks, which are not shown"
-            return value, self._other_reading(message, place, data)
+            return value, _is_complete(parsed)
         raise ValueError("have a field that Protobuf cannot print as JSON, such as NaN in a google.protobuf.Value")
 
     def write(self, value: Any, doubts: list[Doubt] | None = None) -> tuple[bytes, bytes]:
@@ -133,6 +156,11 @@ class ProtobufValues:
         Returns the encoded indexes that locate its message type in the schema, and the bytes of the message."""
         if not isinstance(value, dict):
             raise ValueError("a message is an object")
+        if INCOMPLETE in value:
+            raise ValueError(
+                "the original has fields that its schema lacks. To keep them, export it with --schema-registry ''. "
+                f'To drop them, remove "{INCOMPLETE}"'
+            )
         fields = _exact(value)
         message = self._take_message(fields)
         advice = ""
@@ -157,8 +185,8 @@ class ProtobufValues:
                 if doubts is not None:
                     doubts += self._checks.doubts(parsed.DESCRIPTOR, value)
                     doubts += self._choice_doubts(message, value)
-                    doubts += _index_doubts(message)
-                return _place_bytes(message.places[_IN_DESCRIPTOR]), data
+                    doubts += _index_doubts(message, value)
+                return _place_bytes(tuple(value.get(INDEXES, message.places[0]))), data
         raise ValueError(f"{failures[0]}{advice}")
 
     def keeps_type(self, former: ProtobufValues, value: Mapping[str, Any]) -> bool:
@@ -166,39 +194,35 @@ class ProtobufValues:
 
         `value` must be valid for both schemas."""
         own, other = [each._take_message(dict(value)) or each._messages[0] for each in (self, former)]
-        return own.name == other.name
+        return own.name == other.name and (INDEXES not in value or own.places == other.places)
 
     def _take_message(self, fields: dict[str, Any]) -> _Message | None:
-        """The message type of a JSON value. Removes "@type" from `fields` if it names that type."""
+        """The message type of a JSON value. Removes "@indexes" from `fields`, and "@type" if it names that type."""
         # "@type" can also be the JSON name of an ordinary field.
-        is_named = TYPE in fields and TYPE not in self._messages[0].names
-        return self._named(fields.pop(TYPE)) if is_named else self._implied(fields)
+        named = self._named(fields.pop(TYPE)) if TYPE in fields and TYPE not in self._messages[0].names else None
+        if INDEXES not in fields:
+            return named or self._implied(fields)
+        indexes = fields.pop(INDEXES)
+        is_place = isinstance(indexes, list) and all(type(each) is int for each in indexes)
+        found = self._by_place.get(tuple(indexes), []) if is_place else []
+        if named is not None and named not in found:
+            raise ValueError(f"{named.name} has other indexes: {_index_choices(named)}")
+        if not found:
+            raise ValueError(f'"{INDEXES}" must be the indexes of one of its messages, such as [0, 1]')
+        return named or next((each for each in found if fields.keys() <= each.names), found[0])
 
     def _choice_doubts(self, chosen: _Message, value: dict[str, Any]) -> Iterator[Doubt]:
-        """A wrong name for a field of the first message type can be the right name in another type."""
-        first = self._messages[0]
-        if chosen is not first and TYPE not in value and count_near_fields(value.keys(), first.names) == len(value):
-            yield Doubt(
-                f"is stored as the message {chosen.name}, although its fields nearly match {first.name}: "
-                f'correct their names, or add "{TYPE}": "{chosen.name}"',
+        if TYPE not in value and self._nearly_matches_first(chosen, value):
+            yield wrong(
+                f"would be stored as the message {chosen.name}, although its fields nearly match "
+                f'{self._messages[0].name}: correct their names, or add "{TYPE}": "{chosen.name}"',
                 is_about_choice=True,
             )
 
-    def _message_at(self, place: Place, data: bytes) -> _Message:
-        """If the ways to count leave several types, the first one that knows all fields of the data is chosen."""
-        found = [places[place] for places in self._by_place if place in places]
-        if not found:
-            raise ValueError("belong to a message that it does not have")
-        if all(each is found[0] for each in found):
-            return found[0]
-        return next((each for each in found if self._describes(each, data)), found[0])
-
-    def _other_reading(self, chosen: _Message, place: Place, data: bytes) -> str | None:
-        """A phrase for the user if the data also fits the type that its indexes mean to Java's clients."""
-        other = self._by_place[_IN_TEXT].get(place, chosen)
-        if other is chosen or not self._describes(other, data):
-            return None
-        return f"are shown as {chosen.name}, but are {other.name} if Java's serializer wrote them"
+    def _nearly_matches_first(self, chosen: _Message, value: dict[str, Any]) -> bool:
+        """A wrong name for a field of the first message type can be the right name in another type."""
+        first = self._messages[0]
+        return chosen is not first and count_near_fields(value.keys(), first.names) == len(value)
 
     def _describes(self, message: _Message, data: bytes) -> bool:
         try:
@@ -329,13 +353,17 @@ def _messages(
         yield from _messages(each.nested_types, in_text, *places)
 
 
-def _index_doubts(message: _Message) -> Iterator[Doubt]:
-    if message.places[_IN_DESCRIPTOR] != message.places[_IN_TEXT]:
-        yield Doubt(
-            f"is stored as {message.name}, but Java's deserializer will read another type or fail, because it numbers "
-            "the messages after a map differently: delete this version of the subject (not permanently), and register "
-            "the schema with its nested messages before the maps"
+def _index_doubts(message: _Message, value: dict[str, Any]) -> Iterator[Doubt]:
+    if INDEXES not in value and len(set(message.places)) > 1:
+        yield wrong(
+            f"is the message {message.name}, which some clients would read as another type, because they number the "
+            f"messages after a map differently: {_index_choices(message)}"
         )
+
+
+def _index_choices(message: _Message) -> str:
+    choices = [f"{list(place)} for {who}" for who, place in zip(_WAYS_TO_COUNT, message.places, strict=True)]
+    return f'give "{INDEXES}" for your consumers: {"; ".join(choices)}'
 
 
 def _is_complete(parsed: Any) -> bool:

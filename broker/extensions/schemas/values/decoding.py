@@ -34,8 +34,9 @@ _SCHEMA_NAME = re.compile(r"schema \d+|schema [0-9a-f-]{36}")
 class Reading(NamedTuple):
     """A decoded value. `text` is the value as JSON.
 
-    `unnamed` is the same JSON with plain values for Avro unions, such as `"a"` for `{"string": "a"}`. It is None if
-    `text` names no union branch. `loss` is a phrase for the user if `text` may lack or misread some data."""
+    `unnamed` is the same JSON without what only an encoder needs: the names of Avro's union branches, as in
+    `{"string": "a"}`, and Protobuf's indexes. It can be None if `text` has no such part. `loss` is a phrase for the
+    user if `text` lacks some data."""
 
     text: str
     unnamed: str | None = None
@@ -183,13 +184,17 @@ def _decoder_of(schema: ValueSchema) -> Decode:
     if schema.type == "JSON":
         return _read_json
     if schema.type == "PROTOBUF":
-        from millstream.broker.extensions.schemas.protobuf.values import ProtobufValues
+        from millstream.broker.extensions.schemas.protobuf.values import INCOMPLETE, TYPE, ProtobufValues
 
         messages = ProtobufValues(schema.text, schema.references, schema.source)
 
         def read_message(payload: bytes) -> Reading:
-            value, loss = messages.read(payload)
-            return Reading(json.dumps(value, indent=2), loss=loss)
+            value, marks = messages.read(payload)
+            if not marks:
+                return Reading(json.dumps(value, indent=2))
+            loss = "have fields that the schema lacks, which are not shown" if INCOMPLETE in marks else None
+            typed = {TYPE: marks[TYPE], **value} if TYPE in marks else value
+            return Reading(json.dumps(marks | value, indent=2), json.dumps(typed), loss)
 
         return read_message
     from millstream.broker.extensions.schemas.avro.decoding import AvroReader

@@ -1,6 +1,7 @@
-"""Doubts about values that a schema accepts, but that are probably stored as something else than their author meant.
+"""Doubts about values that a schema accepts, but that may be mistakes.
 
-A value is refused only if the result is certainly wrong. If the result may be meant, the value gets a warning.
+A value is refused if it would be stored as something else, or if its type is ambiguous. Decoders print no such value.
+A value that is stored as it was written, and only looks odd, gets a warning.
 No doubt quotes a value or the key of a map, because a node logs the warnings about its seed data.
 """
 
@@ -41,6 +42,10 @@ class Doubt(NamedTuple):
     def inside(self, name: str) -> Doubt:
         """The same doubt, seen from the record or message that has the field `name`."""
         return self._replace(field=f"{name}.{self.field}" if self.field else name)
+
+
+def wrong(problem: str, *, is_about_choice: bool = False) -> Doubt:
+    return Doubt(problem, is_wrong=True, is_about_choice=is_about_choice)
 
 
 def raise_refusal(reason: str) -> None:
@@ -99,7 +104,7 @@ def rounding_doubt(number: float | str, kind: str) -> Doubt | None:
     if not stored or math.isinf(stored):
         digits = str(number).lower().partition("e")[0]
         if any(each in "123456789" for each in digits):
-            return Doubt(f"is outside the range of a {kind}, and is stored as {'Infinity' if stored else 0}")
-    elif str(number).lstrip("-").isdecimal() and Decimal(number) != stored:
-        return Doubt(f"is a whole number with more digits than a {kind} has, and is rounded")
+            return wrong(f"is outside the range of a {kind}, and would be stored as {'Infinity' if stored else 0}")
+    elif str(number).lstrip("-").isdecimal() and Decimal(number) not in (stored, Decimal(repr(stored))):
+        return wrong(f"is a whole number with more digits than a {kind} has: to have it rounded, add .0")
     return None

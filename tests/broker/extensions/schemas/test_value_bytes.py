@@ -1,6 +1,7 @@
 """The bytes of values, where Confluent's serializers differ from the plain formats."""
 
 import json
+import re
 import warnings
 
 import pytest
@@ -45,43 +46,56 @@ def order(tags):
     return ValueSchema(1, None, "PROTOBUF", parse_protobuf(ORDER % tags, {}).serialized(), {}, ORDER % tags)
 
 
+@pytest.mark.parametrize(("tags", "for_java"), [(MAP, "0, 1"), (ENTRY, "0, 2")], ids=["map", "entry"])
+@pytest.mark.parametrize("read_with", [None, 1], ids=["typed", "exported"])
+def test_nested_message_after_a_map_is_refused_without_its_indexes(tags, for_java, read_with):
+    choices = f"[0, 2] for Python or Go; [0, 1] for JavaScript; [{for_java}] for Java"
+
+    with pytest.raises(ValueError, match=re.escape(choices)):
+        Encoder(order(tags)).encode({"@type": "Order.Note", "text": "x"}, read_with)
+
+
+@pytest.mark.parametrize("indexes", [[0, 0], [0], [], "0,1", [0, True], [[0]], None])
+def test_indexes_of_another_message_are_refused(indexes):
+    with pytest.raises(ValueError, match="other indexes"):
+        Encoder(order(MAP)).encode({"@type": "Order.Note", "@indexes": indexes, "text": "x"})
+
+
 @pytest.mark.parametrize(
-    ("tags", "place", "doubt_count"), [(MAP, b"\4\0\4", 1), (ENTRY, b"\4\0\4", 0)], ids=["map", "entry"]
-)
-def test_nested_message_has_protocs_index_and_a_warning_if_java_counts_differently(tags, place, doubt_count):
-    value = {"@type": "Order.Note", "text": ""}
-
-    encoded = Encoder(order(tags)).encode(value)
-
-    assert (encoded.place, len(encoded.doubts)) == (place, doubt_count)
-    assert json.loads(Decoder(order(tags)).read(encoded.place + encoded.data).text) == {"text": ""}
-
-
-@pytest.mark.parametrize(
-    ("payload", "value"),
+    ("payload", "indexes", "value"),
     [
-        (b"\4\0\2\x08\x07", {"count": 7}),
-        (b"\4\0\4\x12\1x", {"text": "x"}),
-        (b"\4\0\0\x08\x07", {"count": 7}),
-        (b"\4\0\2\x12\1x", {"text": "x"}),
+        (b"\4\0\2\x08\x07", [0, 1], {"count": 7}),
+        (b"\4\0\4\x12\1x", [0, 2], {"text": "x"}),
+        (b"\4\0\0\x08\x07", [0, 0], {"count": 7}),
+        (b"\4\0\2\x12\1x", [0, 1], {"text": "x"}),
     ],
     ids=["protoc-line", "protoc-note", "java-line", "java-note"],
 )
-def test_nested_message_is_read_with_either_index(payload, value):
+def test_nested_message_is_read_and_written_back_with_either_index(payload, indexes, value):
     reading = Decoder(order(MAP)).read(payload)
+    encoded = Encoder(order(MAP)).encode_text(reading.text)
 
-    assert (json.loads(reading.text), reading.loss) == (value, None)
+    assert (json.loads(reading.text), json.loads(reading.unnamed)) == ({"@indexes": indexes, **value}, value)
+    assert encoded.place + encoded.data == payload
 
 
-@pytest.mark.parametrize(
-    ("tags", "note"),
-    [(MAP, "are shown as Order.Line, but are Order.Note if Java's serializer wrote them"), (ENTRY, None)],
-    ids=["map", "entry"],
-)
-def test_stored_value_that_fits_two_nested_messages_keeps_its_type(tags, note):
-    reading = Decoder(order(tags)).read(b"\4\0\2")
+@pytest.mark.parametrize("tags", [MAP, ENTRY], ids=["map", "entry"])
+def test_value_that_fits_two_nested_messages_is_not_read_as_one_of_them(tags):
+    with pytest.raises(ValueError, match=r"can be Order\.Line or Order\.Note"):
+        Decoder(order(tags)).read(b"\4\0\2")
 
-    assert (json.loads(reading.text), reading.loss) == ({"count": 0}, note)
+
+def test_value_that_is_the_same_in_two_nested_messages_is_read_without_a_type():
+    text = f'syntax = "proto3"; message O {{ {MAP} message A {{ int32 n = 1; }} message B {{ int32 n = 1; }} }}'
+
+    assert round_trip("PROTOBUF", text, {"@indexes": [0, 1], "n": 7}) == b"\4\0\2\x08\x07"
+
+
+def test_value_with_fields_that_the_schema_lacks_is_not_written_back_without_them():
+    schema = ValueSchema(1, None, "PROTOBUF", 'syntax = "proto3"; message A { int32 id = 1; }', {})
+
+    with pytest.raises(ValueError, match='remove "@incomplete"'):
+        Encoder(schema).encode(json.loads(Decoder(schema).read(b"\0\x08\x07\x10\x01").text), read_with=1)
 
 
 def test_nested_message_before_the_map_has_one_index_for_all_clients():

@@ -1,4 +1,4 @@
-"""A value that fits only by a second reading gets its author's meaning, a refusal, or a warning."""
+"""A value that would be stored as something else is refused. One that only looks odd gets a warning."""
 
 import json
 import uuid
@@ -15,6 +15,7 @@ from millstream.broker.extensions.schemas.values.encoding import Encoder
 from millstream.broker.extensions.schemas.values.record_lines import Encoders, InputFormat, line_parser
 from millstream.broker.extensions.schemas.values.schemas import ValueSchema
 from millstream.broker.tools.testing.schema_records import as_json
+from millstream.protocol.records.varint import encode_varint
 
 
 def logical(kind, name, /, **more):
@@ -69,6 +70,7 @@ def written(schema, text, kind="AVRO"):
     ("schema", "value", "advice"),
     [
         *[(MONEY, each, '"12.50"') for each in ("12,50", "$5.00", "-£5.00", "1 000", "1,234.5", "5 EUR", "12.5%")],
+        *[(MONEY, each, "@bytes") for each in ("9,99", "n/a", "", "d", "N/A\r", "\t1", "1_0", "\x04\xe2")],
         (["null", MONEY], "12,50", '"12.50"'),
         (["string", MONEY], {"bytes": "12,50"}, '"12.50"'),
         ({**MONEY, "type": "fixed", "name": "F", "size": 5}, "12,50", '"12.50"'),
@@ -80,6 +82,23 @@ def written(schema, text, kind="AVRO"):
         (MONEY, "1.005", "scale 2"),
         ("long", 1.5, "whole number"),
         (record("Part", a="long"), {"b": 1}, "only a"),
+        *[(MONEY, {"@bytes": each}, "before the point") for each in (7, "€", None)],
+        (logical("bytes", "big-decimal"), "12.50", "raw bytes"),
+        (DURATION, "P1Y2M3DT4H5M", '"months"'),
+        (DURATION, ONE_DAY | {"days": True}, "whole numbers"),
+        (RAW_UUID, UUID[:16], "write a UUID"),
+        (TIME, "1200", "quotation marks"),
+        (TIME, "12:00:00+02:00", "lose its time zone"),
+        (MOMENT, "2026-01-31+01:00", "no T"),
+        (LOCAL, "2026-01-31T12:00:00+02:00", "converted to UTC"),
+        ("float", 2**24 + 1, "add .0"),
+        ("double", 2**53 + 1, "add .0"),
+        ("float", 1e-60, "stored as 0"),
+        (["string", TEXTS], {"string": "a"}, '"@type"'),
+        *[
+            (["null", ADDRESS, TEXTS], each, "nearly matches the record Address")
+            for each in ({"ctiy": "Rome"}, {"zipCode": "1"}, {"city": "Rome"}, ROME | {"country": "Italy"})
+        ],
     ],
 )
 def test_wrong_avro_is_refused_with_its_field_and_form(schema, value, advice):
@@ -90,73 +109,48 @@ def test_wrong_avro_is_refused_with_its_field_and_form(schema, value, advice):
 @pytest.mark.parametrize(
     ("schema", "value", "read", "warning"),
     [
-        (MONEY, "N/A", "51239.05", "raw bytes"),
-        (MONEY, "1,5", "32225.81", "raw bytes"),
-        (MONEY, "N/A\r", "13117196.93", "raw bytes"),
-        (MONEY, "", "0.00", "raw bytes"),
-        (["null", MONEY], "d", "1.00", "raw bytes"),
-        (MONEY, "\t1", "1.00", "read as a number"),
-        (MONEY, "1_0", "10.00", "read as a number"),
-        (logical("bytes", "big-decimal"), "12.50", "12.50", "raw bytes"),
-        (DURATION, "P1Y2M3DT4H5M", None, '"months"'),
-        (DURATION, ONE_DAY | {"days": True}, ONE_DAY, "1 or 0"),
-        (RAW_UUID, UUID[:16], UUID[:16], "write a UUID"),
         (logical("string", "uuid"), "7", "7", "write a UUID"),
         (DATE, 20260131, 20260131, "counts days"),
         (TIME, 86_400_000, 86_400_000, "outside the day"),
         (TIME, -1, -1, "outside the day"),
-        (TIME, "1200", "12:00:00", "read as hours"),
-        (TIME, "12:00:00+02:00", "12:00:00", "loses its time zone"),
         (TIME, "12:00:00.0001", "12:00:00", "whole milliseconds"),
         (MOMENT, 1_700_000_000, "1970-01-20T16:13:20+00:00", "counts milliseconds"),
         (MOMENT, 20260131, "1970-01-01T05:37:40.131000+00:00", "looks like a date"),
         (MOMENT, 17 * 10**14, 17 * 10**14, "after the year 9999"),
         (logical("long", "timestamp-nanos"), 17 * 10**14, 17 * 10**14, "counts nanoseconds"),
-        (MOMENT, "2026-01-31+01:00", "2026-01-31T01:00:00+00:00", "no T"),
         (MOMENT, "2026-01-31T12:00:00.0009Z", "2026-01-31T12:00:00+00:00", "whole milliseconds"),
-        (LOCAL, "2026-01-31T12:00:00+02:00", "2026-01-31T10:00:00", "converted to UTC"),
-        ("float", 2**24 + 1, 2**24, "rounded"),
-        ("double", 2**53 + 1, 2**53, "rounded"),
-        ("float", 1e-60, 0, "stored as 0"),
-        (["string", TEXTS], {"string": "a"}, {"string": "a"}, '"@type"'),
-        *[
-            (["null", ADDRESS, TEXTS], each, each, "nearly matches the record Address")
-            for each in ({"ctiy": "Rome"}, {"zipCode": "1"}, {"city": "Rome"}, ROME | {"country": "Italy"})
-        ],
     ],
 )
-def test_doubtful_avro_is_stored_with_a_warning(schema, value, read, warning):
+def test_odd_avro_is_stored_with_a_warning(schema, value, read, warning):
     found, [said] = written(record(n=schema), json.dumps({"n": value}))
 
-    assert read is None or found["n"] == read
+    assert found["n"] == read
     assert said.startswith("the field 'n' of the value")
     assert warning in said
 
 
 @pytest.mark.parametrize(("schema", "text"), [(TIME, "12.30"), (MOMENT, "2026-01-31T12.30"), (DATE, "2026013112")])
-def test_time_that_only_some_pythons_accept_is_never_stored_silently(schema, text):
-    try:
-        _, [said] = written(schema, json.dumps(text))
-    except ValueError as error:
-        said = str(error)
-
-    assert "12:" in said or "2026-01-31" in said
+def test_time_that_only_some_pythons_accept_is_refused(schema, text):
+    with pytest.raises(ValueError, match=r"12:|2026-01-31"):
+        written(schema, json.dumps(text))
 
 
 @pytest.mark.parametrize(
-    ("schema", "text", "warning"),
-    [("double", "1e999", "Infinity"), ("string", r'"\ud83d"', "surrogate"), (MONEY, "null", "raw bytes")],
+    ("schema", "text", "reason"),
+    [("double", "1e999", "Infinity"), ("string", r'"\ud83d"', "surrogate"), (MONEY, "null", "no decimal")],
 )
-def test_whole_value_gets_a_warning(schema, text, warning):
-    [doubt] = codec("AVRO", json.dumps(schema))[0].encode_text(text).doubts
-
-    assert warning in doubt.problem
+def test_whole_value_is_refused(schema, text, reason):
+    with pytest.raises(ValueError, match=f"the value .*{reason}"):
+        written(schema, text)
 
 
 @pytest.mark.parametrize(
     ("schema", "text", "read"),
     [
-        *[(MONEY, each, "12.50") for each in ("12.5", '"12.50"', '" 12.5"', r'"\u0004\u00e2"')],
+        *[(MONEY, each, "12.50") for each in ("12.5", '"12.50"', '" 12.5"', r'{"@bytes": "\u0004\u00e2"}')],
+        (["null", MONEY], '{"bytes": {"@bytes": "12"}}', "125.94"),
+        ("float", "16777217.0", 2**24),
+        ("double", "1234567890123456800", 1.2345678901234568e18),
         (MONEY, '"12"', "12.00"),
         ([MONEY, "string"], '"N/A"', {"string": "N/A"}),
         ([MONEY, "string"], '"12,50"', {"string": "12,50"}),
@@ -167,7 +161,7 @@ def test_whole_value_gets_a_warning(schema, text, warning):
         ([ADDRESS, TEXTS], json.dumps(ROME), ROME),
         ([ADDRESS, TEXTS], "{}", {}),
         ([ADDRESS, TEXTS], '{"city": "Rome", "team": "Lazio"}', {"city": "Rome", "team": "Lazio"}),
-        ([ADDRESS, TEXTS], '{"@type": "map", "value": {"ctiy": "Rome"}}', {"ctiy": "Rome"}),
+        ([ADDRESS, TEXTS], '{"@type": "map", "value": {"ctiy": "Rome"}}', {"map": {"ctiy": "Rome"}}),
         ([TEXTS, ADDRESS], '{"city": "Rome"}', {"city": "Rome"}),
         (["float", "long"], "16777217", 16777217),
         (MOMENT, '"2026-01-31 12:00:00.120000"', "2026-01-31T12:00:00.120000+00:00"),
@@ -199,26 +193,40 @@ def test_default_of_the_schema_is_not_doubted(default, read):
     assert written(schema, "{}") == ({"n": read}, [])
 
 
-def test_avros_own_json_of_decimals_keeps_its_amounts():
-    random = Random(1)
-    for cents in (random.randrange(10**9, 10**12) for _ in range(300)):
-        text = json.dumps({"bytes": cents.to_bytes(cents.bit_length() // 8 + 1).decode("latin-1")})
-        assert Decimal(written(["null", MONEY], text)[0]) * 100 == cents
+@pytest.mark.parametrize(
+    "schema",
+    [
+        {**MONEY, "precision": 4},
+        {**MONEY, "scale": "two"},
+        {**MONEY, "type": "fixed", "name": "F", "size": 3, "precision": 4},
+        logical("bytes", "big-decimal"),
+        RAW_UUID,
+    ],
+    ids=["decimal", "invalid", "fixed", "big-decimal", "uuid"],
+)
+def test_printed_bytes_of_a_logical_type_are_written_back(schema):
+    encoder, decoder = codec("AVRO", json.dumps([schema, "string", TEXTS]))
+    random, size = Random(1), schema.get("size")
+    for _ in range(200):
+        data = bytes(random.choices(b"1,.n", k=size or random.randrange(4)))
+        stored = b"\0" + (data if size else encode_varint(len(data)) + data)
+
+        assert encoder.encode_text(decoder.read(stored).text).data == stored
 
 
 def test_warning_names_its_field_once_and_quotes_no_data():
-    items = {"type": "map", "values": {"type": "array", "items": record("Item", price=MONEY)}}
+    items = {"type": "map", "values": {"type": "array", "items": record("Item", at=TIME)}}
 
-    _, [said] = written(record(items=items), '{"items": {"secret": [{"price": "N/A"}, {"price": "tbd"}]}}')
+    _, [said] = written(record(items=items), '{"items": {"secret": [{"at": -77}, {"at": -88}]}}')
 
-    assert "'items.price'" in said
-    assert not any(each in said for each in ("secret", "N/A"))
+    assert "'items.at'" in said
+    assert not any(each in said for each in ("secret", "77"))
 
 
 def test_warnings_have_a_limit():
     names = [f"n{number}" for number in range(WARNINGS_MAX + 1)]
 
-    assert len(written(record(**dict.fromkeys(names, MONEY)), json.dumps(dict.fromkeys(names, "-")))[1]) == WARNINGS_MAX
+    assert len(written(record(**dict.fromkeys(names, TIME)), json.dumps(dict.fromkeys(names, -1)))[1]) == WARNINGS_MAX
 
 
 def test_copied_value_keeps_its_version_when_the_latest_would_misread_it():
@@ -240,36 +248,36 @@ def test_copied_value_keeps_its_version_when_the_latest_would_misread_it():
         ({"state": "paid"}, "state"),
         ({"order": 1}, "order"),
         ({"ok": "false"}, "ok"),
+        ({"data": "some text"}, "data"),
+        ({"next": {"data": "hi"}}, "next.data"),
+        ({"size": True}, "size"),
+        ({"size": 2**24 + 1}, "size"),
+        ({"size": "1e39"}, "size"),
+        ({"orderId": "9007199254740993.0"}, "order_id"),
+        ({"orderId": 1, "order_id": 2}, "order_id"),
+        ({"files": {"1": "", "01": ""}}, "files"),
+        ({"next": []}, "next"),
+        ({"at": ""}, "'at'"),
+        ({"extra": {"ids": [2**53 + 1]}}, "extra"),
+        ({"any": {"@type": "x/google.protobuf.Int32Value", "value": 1, "unit": "m"}}, "'any'"),
     ],
 )
+@pytest.mark.filterwarnings("ignore:Bool value:FutureWarning")
 def test_wrong_protobuf_is_refused_with_its_field(value, field):
     with pytest.raises(ValueError, match=field):
         written(PROTO, json.dumps(value), "PROTOBUF")
 
 
-@pytest.mark.filterwarnings("ignore:Bool value:FutureWarning")
 @pytest.mark.parametrize(
     ("value", "field", "warning"),
     [
-        ({"data": "some text"}, "data", "plain text"),
-        ({"next": {"data": "hi"}}, "next.data", "plain text"),
-        ({"size": True}, "size", "1 or 0"),
-        ({"size": 2**24 + 1}, "size", "rounded"),
-        ({"size": "1e39"}, "size", "Infinity"),
-        ({"orderId": "9007199254740993.0"}, "order_id", "rounded"),
-        ({"orderId": 1, "order_id": 2}, "order_id", "later one"),
-        ({"files": {"1": "", "01": ""}}, "files", "later one"),
-        ({"next": []}, "next", "write null"),
-        ({"at": ""}, "at", "write null"),
         ({"at": {"seconds": 1_700_000_000_000}}, "at", "counts seconds"),
         ({"at": {"seconds": 1, "nanos": 10**9}}, "at", "out of range"),
         ({"at": {"nanos": "-1"}}, "at", "out of range"),
         ({"took": {"seconds": -1, "nanos": 1}}, "took", "out of range"),
-        ({"extra": {"ids": [2**53 + 1]}}, "extra", "rounded"),
-        ({"any": {"@type": "x/google.protobuf.Int32Value", "value": 1, "unit": "m"}}, "any", "loses"),
     ],
 )
-def test_doubtful_protobuf_is_stored_with_a_warning(value, field, warning):
+def test_odd_protobuf_is_stored_with_a_warning(value, field, warning):
     _, [said] = written(PROTO, json.dumps(value), "PROTOBUF")
 
     assert f"'{field}'" in said
@@ -299,11 +307,11 @@ def test_protobuf_with_a_clear_meaning_gets_no_warning(field, value, read):
 
 
 @pytest.mark.parametrize(("value", "chosen"), [({"id": 1, "name": "Ada"}, "Customer"), ({"totals": 7}, "Sums")])
-def test_object_that_nearly_matches_the_first_message_keeps_its_type_with_a_warning(value, chosen):
-    read, [said] = written(SHOP, json.dumps(value), "PROTOBUF")
+def test_object_that_nearly_matches_the_first_message_needs_its_type(value, chosen):
+    with pytest.raises(ValueError, match=f"stored as the message {chosen}, although its fields nearly match Order"):
+        written(SHOP, json.dumps(value), "PROTOBUF")
 
-    assert read == value
-    assert f"stored as the message {chosen}, although its fields nearly match Order" in said
+    assert written(SHOP, json.dumps({"@type": chosen, **value}), "PROTOBUF") == ({"@type": chosen, **value}, [])
 
 
 @pytest.mark.parametrize(
@@ -314,21 +322,20 @@ def test_clear_choice_of_a_message_gets_no_warning(value):
 
 
 @pytest.mark.parametrize(
-    ("kind", "schema", "payload"),
-    [("PROTOBUF", SHOP, b"\2\2\x08\1\x12\3Ada"), ("AVRO", json.dumps([ADDRESS, TEXTS]), b"\2\2\x08ctiy\x08Rome\0")],
-    ids=["protobuf", "avro"],
+    ("kind", "schema", "payload", "plain"),
+    [
+        ("PROTOBUF", SHOP, b"\2\2\x08\1\x12\3Ada", {"id": 1, "name": "Ada"}),
+        ("AVRO", json.dumps([ADDRESS, TEXTS]), b"\2\2\x08ctiy\x08Rome\0", {"ctiy": "Rome"}),
+        ("AVRO", json.dumps(["string", TEXTS]), b"\2\2\x0cstring\2a\0", {"string": "a"}),
+    ],
+    ids=["protobuf", "avro", "key"],
 )
-@pytest.mark.parametrize(("origin", "count"), [({"value_schema": 1}, 0), ({}, 1)], ids=["exported", "typed"])
-def test_only_an_exported_line_gets_no_warning_about_its_type(kind, schema, payload, origin, count):
+def test_printed_value_and_exported_line_keep_a_type_that_would_be_refused(kind, schema, payload, plain):
     encoder, decoder = codec(kind, schema)
-    said = []
-    parse = line_parser(
-        InputFormat.JSON, key_separator=None, tombstones=False, encoders=Encoders(None, encoder), warn=said.append
-    )
+    parse = line_parser(InputFormat.JSON, key_separator=None, tombstones=False, encoders=Encoders(None, encoder))
 
-    found = parse(json.dumps({"value": json.loads(decoder.read(payload).text), **origin}).encode())
-
-    assert (found.value[5:], len(said)) == (payload, count)
+    for line in ({"value": json.loads(decoder.read(payload).text)}, {"value": plain, "value_schema": 1}):
+        assert parse(json.dumps(line).encode()).value[5:] == payload
 
 
 @pytest.mark.parametrize(

@@ -483,7 +483,7 @@ def test_form_has_the_bytes_where_json_would_change_them(topic: Topic) -> None:
     value = topic.register('syntax = "proto3"; message A { int32 id = 1; }', "PROTOBUF") + b"\0\x08\x07\x10\x01"
     topic.store(Stored(value, key=key))
 
-    assert topic.consume() == '{"id": 7}\n'
+    assert topic.consume() == '{"@incomplete": true, "id": 7}\n'
     assert "have fields that the schema lacks" in topic.errors
     form = topic.send_form(0)
 
@@ -532,21 +532,11 @@ def test_nested_message_is_read_when_its_index_does_not_count_the_entry_of_a_map
     original = Stored(topic.register(schema, "PROTOBUF") + b"\4\0\0\x08\x07")
     topic.store(original)
 
-    assert topic.consume() == '{"id": 7}\n'
+    assert topic.consume() == '{"@indexes": [0, 0], "id": 7}\n'
+    topic.produce(topic.consume("--json"), "--format", "json")
     topic.send_form(0)
 
-    assert topic.stored() == [original] * 2
-
-    topic.produce('{"id": 7}')
-    assert "Java's deserializer will read another type or fail" in topic.errors
-
-    topic.registry.delete_version(f"{topic.name}-value", 1)
-    advised = 'syntax = "proto3"; message A { message B { int32 id = 1; } map<string, string> tags = 1; }'
-    prefix = topic.register(advised, "PROTOBUF")
-    topic.produce('{"id": 7}')
-
-    assert (topic.errors.count("Java"), topic.stored()[-1].value) == (0, prefix + b"\4\0\0\x08\x07")
-    assert topic.consume() == '{"id": 7}\n' * 4
+    assert topic.stored() == [original] * 3
 
 
 @pytest.mark.exhaustive
@@ -562,7 +552,9 @@ def test_nested_messages_beside_a_map_are_read_as_confluent_wrote_them(topic: To
         kind = GetMessageClass(pool.FindMessageTypeByName(name))
         topic.store(Stored(ProtobufSerializer(kind, topic.registry)(kind(**fields), context)))
 
-    assert list(map(json.loads, topic.consume().splitlines())) == list(values.values())
+    read = list(map(json.loads, topic.consume().splitlines()))
+    assert [each.pop("@indexes", None) is not None for each in read] == [is_map_first] * 3
+    assert read == list(values.values())
 
 
 @pytest.mark.exhaustive

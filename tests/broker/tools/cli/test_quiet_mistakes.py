@@ -21,8 +21,9 @@ from millstream.broker.tools.cli.records.produce import produce
 pytestmark = pytest.mark.slow
 
 MONEY = {"type": "bytes", "logicalType": "decimal", "precision": 18, "scale": 2}
-ORDER = json.dumps({"type": "record", "name": "Order", "fields": [{"name": "total", "type": MONEY}]})
-WRONG, DOUBTFUL = '{"total": "12,50"}\n', '{"total": "N/A"}\n'
+AT = {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}, "default": 0}
+ORDER = json.dumps({"type": "record", "name": "Order", "fields": [{"name": "total", "type": MONEY}, AT]})
+WRONG, DOUBTFUL = '{"total": "9,99"}\n', '{"total": 1, "at": 1700000000}\n'
 
 
 @pytest.fixture(scope="module")
@@ -97,7 +98,7 @@ def test_doubtful_value_gets_one_warning_everywhere(node, command, console, url,
         console.warnings(f"/topics/{topic}/messages", value=DOUBTFUL, **chosen),
         console.warnings(f"/topics/{topic}/lines", lines=DOUBTFUL * 2, **chosen),
     ):
-        assert said.count("field 'total' of the value is no number") == 1
+        assert said.count("field 'at' of the value is stored as a time before 1974") == 1
     assert node.end_offset(topic) == 7
 
 
@@ -110,7 +111,7 @@ def test_wrong_seed_data_does_not_stop_a_node_whose_topic_is_filled(tmp_path):
     settings = {"schema.registry.enable": "true", "schema.registry.port": "0", "setup.file": str(file)}
     with BrokerProcess(tmp_path, settings) as broker:
         set_up(tmp_path, "orders", WRONG)
-    assert "line 1: the field 'total' of the value is no number" in broker.log_path.read_text()
+    assert "line 1: the field 'at' of the value is stored" in broker.log_path.read_text()
 
     with BrokerProcess(tmp_path, settings) as broker, connected(broker.bootstrap) as client:
         assert end_offsets(client, [("orders", 0)]) == {("orders", 0): 1}

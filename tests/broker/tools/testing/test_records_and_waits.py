@@ -119,17 +119,17 @@ def test_nothing_is_written_if_a_record_cannot_be_encoded(cluster, topic, record
 
 
 def test_warnings_about_values_seed_data_and_settings_reach_the_test(cluster, tmp_path):
-    order, setup = {"note": None, "day": 1, "price": "N/A"}, tmp_path / "setup.yaml"
+    order, setup = {"note": None, "day": 20260131, "price": 1}, tmp_path / "setup.yaml"
     (tmp_path / "order.avsc").write_text(ORDER)
     (tmp_path / "orders.txt").write_text(json.dumps(order))
     setup.write_text("topics: {orders: {records: orders.txt}}\nschemas: {orders-value: order.avsc}")
 
-    with pytest.warns(UserWarning, match="'price'"):
+    with pytest.warns(UserWarning, match="'day'"):
         apply_to_running(setup, cluster.bootstrap, cluster.schema_registry)
-    with pytest.warns(UserWarning, match="'price'") as caught:
+    with pytest.warns(UserWarning, match="'day'") as caught:
         cluster.produce("orders", order, encode=True)
     assert caught.pop(UserWarning).filename == __file__
-    with pytest.warns(UserWarning, match="'price'"), pytest.warns(UserWarning, match=r"num\.io\.threads"):
+    with pytest.warns(UserWarning, match="'day'"), pytest.warns(UserWarning, match=r"num\.io\.threads"):
         millstream.Cluster(setup=setup, settings={"schema.registry.enable": True, "num.io.threads": 4}).start().close()
 
 
