@@ -169,7 +169,7 @@ class OlderNodes:
             return present
         static = {node_id: each.min_isr for node_id in self._nodes(image) if (each := settings_of(image, node_id))}
         static |= {run.node_id: self._answers[run] for run in older if run.node_id not in unknown}
-        static[self._static.node_id] = self._static.min_insync_replicas
+        static[self._static.node_id] = self._static.min_insync_replicas or 1
         asked = {asked_min_isr(image, node_id, value) for node_id, value in static.items()}
         has_answers = len(unknown) < len(older)
         wanted = max(asked) if has_answers and len(asked) > 1 else 0

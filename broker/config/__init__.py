@@ -31,8 +31,10 @@ from millstream.broker.config.security_settings import SecuritySettings, parse_s
 from millstream.broker.config.startup_sources import load_config
 from millstream.broker.config.topic_configs import (
     TOPIC_DEFINITIONS,
+    effective_min_isr,
     effective_topic_configs,
     topic_definition,
+    topic_min_isr,
     topic_value,
     validate_topic_configs,
 )
@@ -60,6 +62,7 @@ __all__ = [
     "describe_broker",
     "describe_cluster_default",
     "describe_topic",
+    "effective_min_isr",
     "effective_topic_configs",
     "is_secret",
     "load_config",
@@ -67,6 +70,7 @@ __all__ = [
     "parse_super_users",
     "parse_voters",
     "topic_definition",
+    "topic_min_isr",
     "topic_value",
     "validate_topic_configs",
 ]

@@ -339,10 +339,8 @@ def _derive(definition: Definition, values: Mapping[str, Any]) -> Value:
 
 
 def _cluster_defaults(static: Mapping[str, str]) -> dict[str, str]:
-    """Dynamic cluster-wide defaults that always exist. Since KIP-966 this is min.insync.replicas."""
-    default = BROKER_DEFINITIONS[MIN_ISR].default
-    assert default is not None
-    return {MIN_ISR: static.get(MIN_ISR, default)}
+    """KIP-966: a static min.insync.replicas is also the dynamic default of the cluster."""
+    return {MIN_ISR: static[MIN_ISR]} if MIN_ISR in static else {}
 
 
 def _resolve_node_id(static: Mapping[str, str], values: dict[str, Any]) -> None:

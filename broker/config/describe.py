@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import dropwhile
 
-from millstream.broker.config.broker_config import DESCRIBED_DEFINITIONS, BrokerConfig
+from millstream.broker.config.broker_config import DESCRIBED_DEFINITIONS, MIN_ISR, BrokerConfig
 from millstream.broker.config.definition import ConfigError, Definition, UpdateMode, render
 from millstream.broker.config.kafka_compat_settings import DIRECTORY_RATE
 from millstream.broker.config.listener_security import LISTENER_PREFIX, listener_definition, without_listener
 from millstream.broker.config.topic_configs import (
     INTERNAL_SEGMENT_BYTES,
     TOPIC_DEFINITIONS,
+    default_min_isr,
     topic_definition,
     topic_value,
 )
@@ -52,6 +53,16 @@ class DescribedConfig:
     @property
     def name(self) -> str:
         return self.definition.name
+
+
+def with_default_min_isr(config: BrokerConfig, machine_count: int) -> BrokerConfig:
+    """The config with which to describe a resource whose replicas are on this many machines.
+
+    KIP-966: min.insync.replicas always has a dynamic default for the cluster, and tools expect a number."""
+    default = {MIN_ISR: str(default_min_isr(machine_count))}
+    source = ConfigSource.DYNAMIC_DEFAULT_BROKER
+    layers = {**config.layers, source: {**default, **config.layers.get(source, {})}, ConfigSource.DEFAULT: default}
+    return replace(config, layers=layers, min_insync_replicas=config.min_insync_replicas or int(default[MIN_ISR]))
 
 
 def describe_topic(config: BrokerConfig, overrides: Mapping[str, str]) -> list[DescribedConfig]:

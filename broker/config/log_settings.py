@@ -179,9 +179,10 @@ class TopicDefaultSettings:
         unit="replicas",
         minimum=1,
     )
-    min_insync_replicas: int = integer(
-        1,
-        "How many in-sync replicas a partition needs to accept a write with acks=all.",
+    min_insync_replicas: int | None = integer(
+        None,
+        "How many in-sync replicas a partition needs to accept a write with acks=all. If not set, it is 2 for three or "
+        "more replicas, and otherwise 1.",
         unit="replicas",
         minimum=1,
         update=_CLUSTER_WIDE,

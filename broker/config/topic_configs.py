@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 
 from millstream.broker.config.alterations import Changes, outcome_of
-from millstream.broker.config.broker_config import BROKER_DEFINITIONS, BrokerConfig, default_text
+from millstream.broker.config.broker_config import BROKER_DEFINITIONS, MIN_ISR, BrokerConfig, default_text
 from millstream.broker.config.definition import ConfigError, Definition, Value, by_name, unknown_name
 from millstream.broker.config.tiering_settings import check_tiered_topic
 from millstream.protocol.config_numbers import ConfigType
@@ -193,8 +193,24 @@ def topic_default(name: str) -> Value:
     """The value of a topic setting if neither the topic nor the broker sets it."""
     definition = TOPIC_DEFINITIONS[name]
     text = default_text(definition.synonym) if definition.default is None else definition.default
-    assert text is not None, f"{name} has no default"
-    return definition.read(text)
+    return None if text is None else definition.read(text)
+
+
+def default_min_isr(machine_count: int) -> int:
+    """min.insync.replicas, if it is not set, of a partition that has replicas on this many machines."""
+    return 2 if machine_count >= 3 else 1
+
+
+def effective_min_isr(configured: int | None, machine_count: int) -> int:
+    """How many of the machines that have a partition's replicas must be in sync for acks=all.
+
+    The setting is limited to the number of these machines, as Kafka limits it to that of the replicas."""
+    return min(configured or default_min_isr(machine_count), machine_count)
+
+
+def topic_min_isr(config: BrokerConfig, overrides: Mapping[str, str]) -> int | None:
+    """The min.insync.replicas of a topic. None if neither the topic nor the cluster sets it."""
+    return int(overrides[MIN_ISR]) if MIN_ISR in overrides else config.min_insync_replicas
 
 
 def _check_tiering(config: BrokerConfig | None, configs: Mapping[str, str], existing: Mapping[str, str]) -> None:

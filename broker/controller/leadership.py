@@ -22,7 +22,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from millstream.broker.config import BrokerConfig, topic_value
+from millstream.broker.config import BrokerConfig, effective_min_isr, topic_min_isr, topic_value
 from millstream.broker.metadata import (
     NO_LEADER,
     BrokerRegistration,
@@ -302,11 +302,11 @@ def decide_cut_off_followers(
     Below min.insync.replicas, producers would gain nothing, and the partition would lose a possible leader."""
     records = []
     for topic_id, topic in image.topics_by_id.items():
-        minimum = min_isr(image, topic.name, config)
+        minimum = topic_min_isr(config, image.topic_configs(topic.name))
         for partition in topic.partitions:
             if partition.leader == leader:
                 isr = [each for each in partition.isr if each == leader or each not in followers]
-                if len(isr) < len(partition.isr) and is_enough(image, isr, partition.replicas, minimum):
+                if len(isr) < len(partition.isr) and is_enough(image, isr, partition, minimum):
                     records.append(_change(topic_id, partition, isr=isr))
     return records
 
@@ -314,22 +314,17 @@ def decide_cut_off_followers(
 def is_needed(image: MetadataImage, node_id: int, config: BrokerConfig) -> bool:
     """Whether a partition with several replicas is below min.insync.replicas without this broker."""
     for topic in image.topics_by_id.values():
-        minimum = min_isr(image, topic.name, config)
-        for replicas, isr in {(each.replicas, each.isr) for each in topic.partitions}:
-            others = [each for each in isr if each != node_id and is_active(image, each)]
-            if node_id in replicas and len(replicas) > 1 and not is_enough(image, others, replicas, minimum):
+        minimum = topic_min_isr(config, image.topic_configs(topic.name))
+        for partition in {(each.replicas, each.adding_replicas, each.isr): each for each in topic.partitions}.values():
+            others = [each for each in partition.isr if each != node_id and is_active(image, each)]
+            is_replicated = node_id in partition.replicas and len(partition.replicas) > 1
+            if is_replicated and not is_enough(image, others, partition, minimum):
                 return True
     return False
 
 
-def min_isr(image: MetadataImage, topic: str, config: BrokerConfig) -> int:
-    minimum = topic_value(config, image.topic_configs(topic), "min.insync.replicas")
-    assert isinstance(minimum, int), "min.insync.replicas is a number"
-    return minimum
-
-
-def is_enough(image: MetadataImage, isr: Sequence[int], replicas: Sequence[int], minimum: int) -> bool:
-    return len(image.machines_of(isr)) >= min(minimum, len(image.machines_of(replicas)))
+def is_enough(image: MetadataImage, isr: Sequence[int], partition: PartitionImage, minimum: int | None) -> bool:
+    return len(image.machines_of(isr)) >= effective_min_isr(minimum, image.machine_count(partition))
 
 
 def decide_preferred_leaders(image: MetadataImage, successors: Successors = ANY_BROKER) -> list[PartitionChangeRecord]:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 
-from millstream.broker.config import topic_value
+from millstream.broker.config import topic_min_isr
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed
@@ -92,16 +92,10 @@ async def read_quorum(services: Services) -> QuorumState | None:
     return None if response.error_code != ErrorCode.NONE else quorum_state(response.topics[0].partitions[0])
 
 
-def min_isr_by_topic(services: Services, image: MetadataImage) -> Callable[[str], int]:
-    """Returns a function from the name of a topic to its min.insync.replicas."""
+def min_isr_by_topic(services: Services, image: MetadataImage) -> Callable[[str], int | None]:
+    """Returns a function from the name of a topic to its min.insync.replicas, or None if that is not set."""
     config = services.config
-
-    def min_isr_of(topic: str) -> int:
-        minimum = topic_value(config, image.topic_configs(topic), "min.insync.replicas")
-        assert isinstance(minimum, int)
-        return minimum
-
-    return min_isr_of
+    return lambda topic: topic_min_isr(config, image.topic_configs(topic))
 
 
 async def _findings_of_nodes(services: Services) -> list[Finding]:

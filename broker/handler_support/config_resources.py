@@ -120,10 +120,12 @@ KINDS: Mapping[int, Kind] = {
 }
 
 
-def describe_resource(services: Services, resource_type: int, name: str) -> Sequence[DescribedConfig]:
+def describe_resource(
+    config: BrokerConfig, image: MetadataImage, resource_type: int, name: str
+) -> Sequence[DescribedConfig]:
     if resource_type == ResourceType.BROKER and not name:
-        return describe_cluster_default(services.config)
-    return KINDS[resource_type].describe(services.config, services.metadata.image.resource_configs(resource_type, name))
+        return describe_cluster_default(config)
+    return KINDS[resource_type].describe(config, image.resource_configs(resource_type, name))
 
 
 def settings_permission(resource_type: int, operation: Operation) -> Permission:

@@ -16,6 +16,7 @@ from itertools import chain
 from operator import attrgetter
 
 from millstream.broker.config import describe_topic
+from millstream.broker.config.describe import with_default_min_isr
 from millstream.broker.controller import (
     NewTopic,
     TopicDefaults,
@@ -74,15 +75,17 @@ async def handle(services: Services, context: RequestContext, request: CreateTop
 def _answer(services: Services, context: RequestContext, results: Iterable[TopicResult]) -> Steps[CreateTopicsResponse]:
     response = CreateTopicsResponse()
     # Topics with the same configs share one description.
-    described: dict[frozenset[tuple[str, str]], list[CreatableTopicConfigs]] = {}
+    described: dict[tuple[int, frozenset[tuple[str, str]]], list[CreatableTopicConfigs]] = {}
+    machines = services.metadata.image.machines_of(services.metadata.image.brokers)
     for result in results:
         answer = _result(result)
         response.topics.append(answer)
         if result.error is None and context.api_version >= CONFIGS_MIN_VERSION:
             if is_allowed(services, context, DESCRIBE_CONFIGS, answer.name):
-                key = frozenset(result.configs.items())
+                machine_count = min(result.replication_factor, len(machines))
+                key = machine_count, frozenset(result.configs.items())
                 if key not in described:
-                    described[key] = _configs(services, result.configs)
+                    described[key] = _configs(services, result.configs, machine_count)
                 answer.configs = described[key]
             else:
                 answer.topic_config_error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -126,7 +129,7 @@ def _result(result: TopicResult) -> CreatableTopicResult:
     )
 
 
-def _configs(services: Services, configs: Mapping[str, str]) -> list[CreatableTopicConfigs]:
+def _configs(services: Services, configs: Mapping[str, str], machine_count: int) -> list[CreatableTopicConfigs]:
     return [
         CreatableTopicConfigs(
             name=config.name,
@@ -135,5 +138,5 @@ def _configs(services: Services, configs: Mapping[str, str]) -> list[CreatableTo
             config_source=config.source,
             is_sensitive=config.definition.sensitive,
         )
-        for config in describe_topic(services.config, configs)
+        for config in describe_topic(with_default_min_isr(services.config, machine_count), configs)
     ]

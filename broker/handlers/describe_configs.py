@@ -9,6 +9,7 @@ Not implemented:
 from __future__ import annotations
 
 from millstream.broker.config import DescribedConfig
+from millstream.broker.config.describe import with_default_min_isr
 from millstream.broker.controller.placement import default_replication_factor
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
@@ -78,18 +79,23 @@ class _Descriptions:
         self._services = services
         self._request = request
         # The value to report for unset `REPLICATION_FACTORS`. Some tools, such as ksqlDB, fail if they have no value.
-        self._replication_factor = str(default_replication_factor(services.metadata.image, services.config))
+        self._replication_factor = default_replication_factor(services.metadata.image, services.config)
+        self._new_topic_replicas = services.config.default_replication_factor or self._replication_factor
         self._described: dict[object, list[DescribeConfigsResourceResult]] = {}
 
     def of(self, resource_type: int, name: str) -> list[DescribeConfigsResourceResult]:
-        own = self._services.metadata.image.resource_configs(resource_type, name)
-        key = (resource_type, bool(name), frozenset(own.items()))
+        image = self._services.metadata.image
+        topic = image.topic(name) if resource_type == ResourceType.TOPIC else None
+        # A broker reports the min.insync.replicas of a new topic.
+        machine_count = self._new_topic_replicas if topic is None else image.most_machines(topic)
+        key = (resource_type, bool(name), machine_count, frozenset(image.resource_configs(resource_type, name).items()))
         if key not in self._described:
-            configs = describe_resource(self._services, resource_type, name)
-            self._described[key] = [_entry(config, resource_type, self._request) for config in configs]
+            config = with_default_min_isr(self._services.config, machine_count)
+            configs = describe_resource(config, image, resource_type, name)
+            self._described[key] = [_entry(each, resource_type, self._request) for each in configs]
             for entry in self._described[key]:
                 if entry.value is None and entry.name in REPLICATION_FACTORS:
-                    entry.value = self._replication_factor
+                    entry.value = str(self._replication_factor)
         return self._described[key]
 
 

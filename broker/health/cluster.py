@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from millstream.broker.config import MIN_ISR
+from millstream.broker.config import MIN_ISR, effective_min_isr
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.health.findings import NAMED_MAX, NO_NODE, Finding, Kind, Severity
 from millstream.broker.health.quorum import QuorumState
@@ -44,10 +44,10 @@ _CHECK_SILENT = "Its process was not seen to end. Check its host, its network an
 class PartitionRules:
     """What the checks of partitions need besides the metadata.
 
-    `min_isr_of` returns min.insync.replicas of a topic, and `may_name` whether the reader may know its name.
-    `may_name_group` returns whether the reader may know the name of a group."""
+    `min_isr_of` returns min.insync.replicas of a topic, or None if that is not set. `may_name` and `may_name_group`
+    return whether the reader may know the name of a topic or a group."""
 
-    min_isr_of: Callable[[str], int]
+    min_isr_of: Callable[[str], int | None]
     may_name: Callable[[str], bool] = lambda topic: True
     may_name_group: Callable[[str], bool] = lambda group: True
 
@@ -169,7 +169,11 @@ def _resume(group: str) -> str:
 
 
 def _problem_of(
-    image: MetadataImage, partition: PartitionImage, min_isr: int, source: MinIsrSource | None, is_unreadable: bool
+    image: MetadataImage,
+    partition: PartitionImage,
+    min_isr: int | None,
+    source: MinIsrSource | None,
+    is_unreadable: bool,
 ) -> _Problem | None:
     """The worst problem of the partition. Replicas that a move adds do not have to be in sync yet."""
     if partition.leader == NO_LEADER:
@@ -185,9 +189,9 @@ def _problem_of(
         has_others = not incomplete.isdisjoint(running)
         return _Problem(Kind.PARTITIONS_OFFLINE, awaited, has_others, () if has_others else tuple(sorted(others)))
     replicas = set(partition.replicas).difference(partition.adding_replicas)
-    # As in brokers: replicas on one machine count as one, and the minimum is never above the number of machines.
-    if len(image.machines_of(partition.isr)) < min(min_isr, len(image.machines_of(replicas))):
-        return _Problem(Kind.PARTITIONS_UNDER_MIN_ISR, min_isr=min_isr, source=source)
+    needed = effective_min_isr(min_isr, len(image.machines_of(replicas)))
+    if len(image.machines_of(partition.isr)) < needed:
+        return _Problem(Kind.PARTITIONS_UNDER_MIN_ISR, min_isr=min_isr or needed, source=source)
     return None if replicas <= set(partition.isr) else _Problem(Kind.PARTITIONS_UNDER_REPLICATED)
 
 

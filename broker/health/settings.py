@@ -38,7 +38,7 @@ def settings_findings(image: MetadataImage) -> Iterator[Finding]:
         users = {node_id: each for node_id, each in nodes.items() if each.uses(name)}
         in_use = _by_value(name, _deciding(name, users))
         if len(in_use) > 1 and SCOPES[name] is not Scope.BROKER:
-            if SCOPES[name] is Scope.CLUSTER and name != MIN_ISR:
+            if SCOPES[name] is Scope.CLUSTER:
                 in_use = _by_value(name, _deciding(name, users), has_default=False)
             values = "; ".join(f"{value} on {name_nodes(node_ids)}" for value, node_ids in in_use.items())
             yield Finding(

@@ -177,6 +177,15 @@ class MetadataImage:
         """The machines that these brokers run on. A broker that is not registered counts as a machine of its own."""
         return {node_id if (it := self.brokers.get(node_id)) is None else it.machine_key for node_id in node_ids}
 
+    def machine_count(self, partition: PartitionImage) -> int:
+        """How many machines have a replica of the partition. Replicas that a reassignment adds do not count yet."""
+        return len(self.machines_of(each for each in partition.replicas if each not in partition.adding_replicas))
+
+    def most_machines(self, topic: TopicImage) -> int:
+        """The highest `machine_count` of the topic's partitions."""
+        different = {(each.replicas, each.adding_replicas): each for each in topic.partitions}
+        return max(map(self.machine_count, different.values()), default=0)
+
     def endpoint(self, node_id: int, listener_name: str) -> tuple[str, int] | None:
         """The broker's address on this listener. None if it is fenced, not registered, or has no such listener."""
         broker = self.brokers.get(node_id)

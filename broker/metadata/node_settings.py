@@ -3,8 +3,9 @@
 Each node has one config record with JSON, under a resource name that earlier releases never read. So this needs no
 metadata.version. `config/scopes.py` says which settings are published.
 
-min.insync.replicas is the highest value that any node asks for. Every node derives it from the same records, so it does
-not depend on which controller is active. For nodes that publish nothing, see `cluster/older_nodes.py`.
+min.insync.replicas is the highest value that any node asks for. If no node sets it, it depends on a partition's
+replicas. Every node derives it from the same records, so it does not depend on which controller is active.
+For nodes that publish nothing, see `cluster/older_nodes.py`.
 For absent nodes, see `controller/node_settings.py`.
 """
 
@@ -29,6 +30,9 @@ NODE_SETTINGS = (RESOURCE_BROKER, NODE_SETTINGS_RESOURCE)
 # Longer values are cut. Only paths and lists of topics get so long, and other nodes merely compare these.
 VALUE_LENGTH_MAX = 500
 DECODED_MAX = 1024
+# Among the values of a node: its default of min.insync.replicas depends on the replicas. A node without this entry uses
+# 1. It is no field, because a controller of 0.12.0 would neither store a field nor remove it after a downgrade.
+MIN_ISR_BY_REPLICAS = "min.insync.replicas.by.replicas"
 
 _OTHER_UNITS = {name for each in BROKER_DEFINITIONS.values() for name, _ in each.derived_from}
 
@@ -49,7 +53,7 @@ class PublishedSettings(msgspec.Struct, frozen=True):
             if SCOPES[name] is not Scope.NODE and name not in _OTHER_UNITS
             if name in given or any(other in given for other, _ in each.derived_from)
         }
-        return cls(static.is_broker, static.is_controller, values)
+        return cls(static.is_broker, static.is_controller, values | {MIN_ISR_BY_REPLICAS: "true"})
 
     @property
     def min_isr(self) -> int:
@@ -143,8 +147,20 @@ def cluster_min_isr(image: MetadataImage) -> int:
     return max(1, automatic_min_isr(image), *asked)
 
 
+def has_default_min_isr(image: MetadataImage) -> bool:
+    """Whether `default_min_isr` replaces `cluster_min_isr`: no node sets a value, and all nodes know that default."""
+    published = settings_by_node(image)
+    return (
+        all(MIN_ISR_BY_REPLICAS in each.values and MIN_ISR not in each.values for each in published.values())
+        and all(MIN_ISR not in image.broker_configs(node_id) for node_id in {*image.brokers, *published})
+        and MIN_ISR not in image.default_broker_configs()
+    )
+
+
 def min_isr_source(image: MetadataImage) -> MinIsrSource:
-    """Where `cluster_min_isr` comes from."""
+    """Where the min.insync.replicas of topics without their own comes from."""
+    if has_default_min_isr(image):
+        return MinIsrSource("the default for three or more replicas")
     minimum, published = cluster_min_isr(image), settings_by_node(image)
     dynamic = {each: image.broker_configs(each).get(MIN_ISR) for each in sorted({*image.brokers, *published})}
     for node_id, value in dynamic.items():
@@ -175,12 +191,13 @@ def update_config(config: DynamicConfig, image: MetadataImage) -> BrokerConfig:
     """Apply the dynamic settings of a node, and what it takes from other nodes. Returns its new settings."""
     static, node_id = config.static, config.static.node_id
     default, own = dict(image.default_broker_configs()), dict(image.broker_configs(node_id))
-    asked = asked_min_isr(image, node_id, static.min_insync_replicas)
+    asked = asked_min_isr(image, node_id, static.min_insync_replicas or 1)
     minimum = max(asked, cluster_min_isr(image))
-    if MIN_ISR not in own and MIN_ISR not in operators_defaults(image):
+    if MIN_ISR in own or MIN_ISR in operators_defaults(image):
+        if minimum != asked:
+            own[MIN_ISR] = str(minimum)
+    elif not has_default_min_isr(image):
         default[MIN_ISR] = str(minimum)
-    elif minimum != asked:
-        own[MIN_ISR] = str(minimum)
     others = {other: each for other, each in settings_by_node(image).items() if other != node_id}
     return config.update(default=default, broker=own, inherited=_inherited(static, others))
 

@@ -9,7 +9,7 @@ is below the high watermark. The "group commit" is the sync of the journal.
 | `table.py`, `replica_logs.py` | create and delete replicas and their logs, as the metadata says |
 | `write_scheduler.py`, `record_writer.py` | write the appends of an event-loop iteration, and wait for the disk |
 | `first_batches.py`, `sequence_gaps.py` | the error for a batch that has overtaken an earlier one of its producer |
-| `isr.py`, `min_isr.py` | which replicas are in sync, and whether they are enough |
+| `isr.py`, `min_isr.py` | which replicas are in sync, and the refusal if they are too few |
 | `offset_waiters.py`, `waiting_readers.py` | requests that wait for an offset, or for new records |
 | `truncation.py`, `truncation_queue.py` | where a follower truncates its log, and the syncs for that |
 """

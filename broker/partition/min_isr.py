@@ -11,17 +11,10 @@ from __future__ import annotations
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 
-def is_under_min_isr(min_insync_replicas: int, *, in_sync_machines: int, assigned_machines: int) -> bool:
-    """Whether too few machines have an in-sync replica.
-
-    The setting is limited to the number of machines that have a replica, as Kafka limits it to that of the replicas."""
-    return in_sync_machines < min(min_insync_replicas, assigned_machines)
-
-
 def not_enough_replicas(
     partition_name: str, minimum: int, source: str, *, in_sync_replicas: int, in_sync_machines: int
 ) -> KafkaError:
-    """The refusal of acks=all. A partition that `is_under_min_isr` still accepts acks=0 and acks=1."""
+    """The refusal of acks=all. A partition below the minimum still accepts acks=0 and acks=1."""
     is_shared = in_sync_machines != in_sync_replicas
     shared = f" (counted as {in_sync_machines}, because some share a machine)" if is_shared else ""
     return KafkaError(

@@ -264,7 +264,7 @@ class Millstream(Server):
         return [self.python, "-m", "millstream", "serve", "--json", *arguments]
 
     def _cluster_settings(self) -> dict[str, str]:
-        """The settings of `millstream cluster start`, but with the default min.insync.replicas=1, as in Kafka."""
+        """The settings of `millstream cluster start`, but with min.insync.replicas=1, as in Kafka."""
         replicas = min(3, len(self.nodes))
         return {
             "node.id": str(self.place.node_id),
@@ -273,6 +273,7 @@ class Millstream(Server):
             "controller.listener.names": "CONTROLLER",
             "controller.quorum.voters": voters(self.nodes),
             "default.replication.factor": str(replicas),
+            "min.insync.replicas": "1",
             "offsets.topic.replication.factor": str(replicas),
         }
 

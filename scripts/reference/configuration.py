@@ -75,6 +75,7 @@ DIFFERENCES: Mapping[str, tuple[str, str]] = {
         "1",
         "topics stay available when a node stops; up to 3 replicas, as many as there are brokers",
     ),
+    "min.insync.replicas": ("1", "with three replicas, a write with acks=all reaches at least two disks"),
     "offsets.topic.replication.factor": ("3", "consumer groups also work with fewer than 3 brokers"),
     "transaction.state.log.replication.factor": ("3", "transactions also work with fewer than 3 brokers"),
     "share.coordinator.state.topic.replication.factor": ("3", "share groups also work with fewer than 3 brokers"),
@@ -146,7 +147,7 @@ broker listens on the advertised ports on all interfaces, as these images do.
 Nodes publish all but the first kind in the metadata log. Their logs and `cluster health` name values that should agree
 but differ, and values that the other role overrules. `super.users` and secrets are not compared.
 
-- `min.insync.replicas` is the highest value that any registered broker or voter asks for. To lower it, change all
+- `min.insync.replicas` is the highest value that any registered broker or voter sets. To lower it, change all
   files that set it, or set a dynamic default, which replaces them. Health and refused writes name its source.
 - You cannot change the file of a node that is gone. So the changes that you make on other nodes count for that node
   too, as do those from the hour before it left. Its absence alone lowers nothing.

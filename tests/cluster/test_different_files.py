@@ -97,7 +97,7 @@ def test_absent_broker_of_any_release_counts_until_the_others_change(start, olde
 def test_log_and_health_name_the_difference_but_a_rolling_restart_can_go_on(tmp_path, capfd):
     cluster = ClusterProcess(tmp_path, settings={MIN_ISR: "2"})
     del cluster.nodes[2].settings[MIN_ISR]
-    text = "The nodes differ in min.insync.replicas: 2 on nodes 1, 3; 1 on node 2. All nodes use 2."
+    text = "The nodes differ in min.insync.replicas: 2 on nodes 1, 3; not set on node 2. All nodes use 2."
     with cluster:
         wait_until(lambda: text in cluster.nodes[2].log_text())
         wait_until(lambda: run(["cluster", "health", "-b", cluster.bootstrap]) == 0)

@@ -15,17 +15,26 @@ from support.faults.cluster_scenario import ClusterLoad, loaded
 from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import wait_until_all_in_sync
-from support.processes.former_version import WITH_METADATA_PORT, former_refs, former_version, last_release, run_former
+from support.processes.former_version import (
+    WITH_METADATA_PORT,
+    WITHOUT_DEFAULT_MIN_ISR,
+    former_refs,
+    former_version,
+    last_release,
+    run_former,
+)
 from support.processes.health import warning_kinds
 from support.processes.raw_client import RawClient
 from support.waiting import wait_until
 
 from millstream import __version__
-from millstream.broker.metadata import METADATA_VERSION, NEWEST_LEVEL
+from millstream.broker.config import MIN_ISR
+from millstream.broker.metadata import METADATA_VERSION, NEWEST_LEVEL, RESOURCE_TOPIC
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import ErrorCode
 from millstream.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from millstream.protocol.messages.cluster import FeatureUpdateKey, UpdateFeaturesRequest
+from millstream.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 from millstream.protocol.messages.quorum import (
     DescribeQuorumRequest,
     DescribeQuorumRequestPartitionData,
@@ -110,6 +119,29 @@ def test_no_acknowledged_record_is_lost_when_nodes_are_upgraded_one_by_one(clust
         cluster.nodes[1].stop()
         come_back(cluster, load, 1, None)
         assert level(cluster.nodes[1]) == NEWEST_LEVEL
+
+
+def minimums_of(cluster, topic):
+    """The min.insync.replicas of a topic according to each node."""
+    resource = DescribeConfigsResource(resource_type=RESOURCE_TOPIC, resource_name=topic, configuration_keys=[MIN_ISR])
+    values = set()
+    for node in cluster.nodes.values():
+        with RawClient(node.bootstrap) as client:
+            (result,) = client.call(DescribeConfigsRequest(resources=[resource]), version=4).results
+        values.add(result.configs[0].value)
+    return values
+
+
+def test_default_min_isr_holds_only_while_no_node_runs_0_12_0(tmp_path):
+    cluster, former = ClusterProcess(tmp_path), former_version(WITHOUT_DEFAULT_MIN_ISR, tmp_path / "former")
+    for node in cluster.nodes.values():
+        node.source = former
+    steps = [(1, None, "1"), (2, None, "1"), (3, None, "2"), (2, former, "1"), (1, former, "1"), (2, None, "1")]
+    with cluster, loaded(cluster.bootstrap, min_insync_replicas=None) as load:
+        for node_id, source, expected in [*steps, (1, None, "2")]:
+            assert cluster.nodes[node_id].stop() == 0
+            come_back(cluster, load, node_id, source)
+            assert minimums_of(cluster, load.topic) == {expected}
 
 
 def test_forgotten_node_of_the_last_release_is_named(tmp_path, capsys):

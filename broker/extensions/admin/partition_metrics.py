@@ -36,7 +36,7 @@ _OF_LEADER: tuple[tuple[str, str, Callable[[Partition, LeaderRole], int]], ...] 
     (
         "kafka_cluster_partition_atminisr",
         "1 if one replica less would be too few for acks=all.",
-        lambda partition, role: int(len(role.isr) == min(partition.log.config.min_insync_replicas, len(role.replicas))),
+        lambda partition, role: int(len(role.isr) == role.min_isr),
     ),
     ("kafka_cluster_partition_replicascount", "Replicas.", lambda partition, role: len(role.replicas)),
     (

@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Set
 
+from millstream.broker.config import effective_min_isr
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.cluster_health import ANSWER_TIMEOUT_MS, min_isr_by_topic, read_quorum
@@ -62,7 +63,9 @@ def why_quorum_needs(stopping: Set[int], quorum: QuorumState) -> str:
     )
 
 
-def partitions_that_need(stopping: Set[int], image: MetadataImage, min_isr_of: Callable[[str], int]) -> Steps[int]:
+def partitions_that_need(
+    stopping: Set[int], image: MetadataImage, min_isr_of: Callable[[str], int | None]
+) -> Steps[int]:
     """How many partitions would have fewer in-sync replicas than `min.insync.replicas` without these nodes, which are
     all nodes of one machine.
 
@@ -75,7 +78,8 @@ def partitions_that_need(stopping: Set[int], image: MetadataImage, min_isr_of: C
         for partition in topic.partitions:
             if not stopping.isdisjoint(partition.isr):
                 others = len(image.machines_of(partition.replicas)) - 1
-                found += len(image.machines_of(partition.isr)) - 1 < min(minimum, others)
+                needed = effective_min_isr(minimum, image.machine_count(partition))
+                found += len(image.machines_of(partition.isr)) - 1 < min(needed, others)
             yield
         yield
     return found

@@ -13,6 +13,7 @@ from millstream.broker.config import (
     describe_cluster_default,
     describe_topic,
 )
+from millstream.broker.config.describe import with_default_min_isr
 from millstream.protocol.config_numbers import ConfigSource
 
 NO_LAYER: dict[str, str] = {}
@@ -68,9 +69,12 @@ def test_broker_setting_has_no_value_when_only_a_larger_unit_is_set() -> None:
 
 def test_cluster_default_contains_altered_settings_and_min_insync_replicas() -> None:
     broker = BrokerConfig.from_properties({"message.max.bytes": "7"})
-    assert [config.name for config in describe_cluster_default(broker)] == ["min.insync.replicas"]
+    assert [config.name for config in describe_cluster_default(with_default_min_isr(broker, 1))] == [
+        "min.insync.replicas"
+    ]
 
-    config, _ = describe_cluster_default(broker.with_dynamic(default={"log.retention.ms": "6"}, broker=NO_LAYER))
+    altered = broker.with_dynamic(default={"log.retention.ms": "6"}, broker=NO_LAYER)
+    config, _ = describe_cluster_default(with_default_min_isr(altered, 1))
 
     assert (config.name, config.value) == ("log.retention.ms", "6")
     assert config.source is ConfigSource.DYNAMIC_DEFAULT_BROKER

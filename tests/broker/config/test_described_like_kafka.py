@@ -18,6 +18,7 @@ from millstream.broker.config import (
     describe_topic,
     validate_topic_configs,
 )
+from millstream.broker.config.describe import with_default_min_isr
 from millstream.broker.config.dynamic_broker_config import check_broker_changes
 from millstream.broker.config.group_configs import describe_group
 from millstream.protocol.errors import KafkaError
@@ -86,6 +87,7 @@ def entries(configs: Sequence[DescribedConfig]) -> dict[str, list[Any]]:
 
 
 def described(config: BrokerConfig) -> dict[str, dict[str, list[Any]]]:
+    config = with_default_min_isr(config, 1)
     return {
         "plain topic": entries(describe_topic(config, {})),
         "typed topic": entries(describe_topic(config, validate_topic_configs(GIVEN["topic"]))),

@@ -11,6 +11,7 @@ from millstream.broker.config import (
     validate_topic_configs,
 )
 from millstream.broker.config.definition import render
+from millstream.broker.config.describe import with_default_min_isr
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 # From Kafka's LogConfig, trunk of August 2026.
@@ -56,7 +57,7 @@ KAFKAS_DEFAULTS = {
 
 
 def test_topic_has_kafkas_defaults_when_nothing_is_set() -> None:
-    effective = effective_topic_configs(BrokerConfig.from_properties({}), {})
+    effective = effective_topic_configs(with_default_min_isr(BrokerConfig.from_properties({}), 1), {})
     assert {name: render(value) for name, value in effective.items()} == KAFKAS_DEFAULTS
 
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 from support.processes.images import TOPIC_ID, after, cluster_of, epoch_of
 
+from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.broker_registry import (
     Heartbeat,
     Registration,
@@ -175,3 +176,39 @@ def test_replica_stays_eligible_when_another_topic_gets_a_minimum():
 def test_partition_gets_a_new_epoch_only_when_its_minimum_rises(record, added):
     image = cluster()
     assert partition_of(commit(image, record)).partition_epoch == partition_of(image).partition_epoch + added
+
+
+UNSET = PublishedSettings.of(BrokerConfig.from_properties({}))
+WITHOUT_THE_DEFAULT = PublishedSettings(True, True, {})
+
+
+def with_default_minimum():
+    return commit(cluster(), *(settings_record(each, UNSET) for each in (1, 2, 3)))
+
+
+@pytest.mark.parametrize(
+    ("record", "eligible"),
+    [
+        (ConfigRecord(RESOURCE_BROKER, "", "log.retention.ms", "1"), (2, 3)),
+        (minimum_of(3, 2), (2, 3)),
+        (minimum_of(3, 1), ()),
+        (ConfigRecord(RESOURCE_BROKER, "3", "min.insync.replicas", "1"), ()),
+        (settings_record(3, WITHOUT_THE_DEFAULT), ()),
+        (PartitionChangeRecord(TOPIC_ID, 0, replicas=[1, 2]), ()),
+    ],
+)
+def test_replica_is_eligible_only_while_the_default_minimum_of_two_holds(record, eligible):
+    image = with_isr(with_default_minimum(), 1)
+    assert partition_of(image).eligible_replicas == (2, 3)
+    assert partition_of(commit(image, record)).eligible_replicas == eligible
+
+
+def test_replica_that_a_reassignment_adds_does_not_raise_the_default_minimum():
+    image = commit(with_default_minimum(), PartitionChangeRecord(TOPIC_ID, 0, isr=[1, 2], adding_replicas=[3]))
+    assert partition_of(with_isr(image, 1)).eligible_replicas == ()
+
+
+def test_partition_gets_a_new_epoch_when_the_last_node_learns_the_default_minimum():
+    image = commit(with_default_minimum(), settings_record(3, WITHOUT_THE_DEFAULT))
+    upgraded = commit(image, settings_record(3, UNSET))
+    assert partition_of(upgraded).partition_epoch == partition_of(image).partition_epoch + 1

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from millstream.broker.config import effective_min_isr
 from millstream.broker.partition import isr
 from millstream.broker.partition.isr import FollowerProgress
-from millstream.broker.partition.min_isr import is_under_min_isr
 
 LAG_MS = 1000
 
@@ -29,10 +29,12 @@ def test_maximal_isr_contains_current_and_proposed_replicas(
     assert isr.maximal_isr(current, proposed) == expected
 
 
-@pytest.mark.parametrize(("wanted", "replicas", "expected"), [(1, 3, 1), (2, 3, 2), (2, 1, 1), (3, 3, 3)])
-def test_min_isr_is_limited_by_the_replica_count(wanted: int, replicas: int, expected: int) -> None:
-    assert not is_under_min_isr(wanted, in_sync_machines=expected, assigned_machines=replicas)
-    assert is_under_min_isr(wanted, in_sync_machines=expected - 1, assigned_machines=replicas)
+@pytest.mark.parametrize(
+    ("wanted", "replicas", "expected"),
+    [(1, 3, 1), (2, 3, 2), (2, 1, 1), (3, 3, 3), (None, 1, 1), (None, 2, 1), (None, 3, 2), (None, 5, 2)],
+)
+def test_min_isr_depends_on_the_replica_count(wanted: int | None, replicas: int, expected: int) -> None:
+    assert effective_min_isr(wanted, replicas) == expected
 
 
 @pytest.mark.parametrize(

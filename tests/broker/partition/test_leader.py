@@ -26,7 +26,7 @@ def leader(
 ) -> LeaderRole:
     manager = LogManager(SimulatedFilesystem(seed=1), "data")
     manager.load_all()
-    log = manager.get_or_create("orders", bytes(range(16)), 0)
+    log = manager.get_or_create("orders", bytes(range(16)), 0, config=LogConfig(min_insync_replicas=1))
     partition = Partition(log, StandaloneHost(PageCache(loop=loop), lambda partition: None, machines=machines))
     partition.lead(PartitionImage(0, (NODE_ID, FOLLOWER, ABSENT), isr, leader=NODE_ID, leader_epoch=1))
     role = partition.leading

@@ -37,10 +37,10 @@ def _replica(cluster, node_id, topic_id, index):
 
 def all_nodes_use_the_highest_minimum(cluster: SimulatedCluster) -> str | None:
     """Holds in a quiet cluster without a dynamic min.insync.replicas."""
-    highest = max(node.config.min_insync_replicas for node in cluster.nodes.values())
+    highest = max(filter(None, (node.config.min_insync_replicas for node in cluster.nodes.values())), default=None)
     used = minimums_in_use(cluster)
-    return None if used == {highest} else f"a file has {highest}, and the nodes use {sorted(used)}"
+    return None if used == {highest} else f"a file has {highest}, and the nodes use {used}"
 
 
-def minimums_in_use(cluster: SimulatedCluster) -> set[int]:
+def minimums_in_use(cluster: SimulatedCluster) -> set[int | None]:
     return {each.node._services.config.min_insync_replicas for each in cluster.running_nodes}

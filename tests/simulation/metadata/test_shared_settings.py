@@ -66,7 +66,7 @@ def commits_alone(cluster):
 
 @pytest.mark.parametrize("node_id", mostly_exhaustive([4, 1, 2]))
 def test_minimum_in_one_file_counts_for_every_leader(start, node_id):
-    assert not commits_alone(start({node_id: TWO}))
+    assert minimums_in_use(start({node_id: TWO})) == {2}
 
 
 @pytest.mark.exhaustive
@@ -116,7 +116,7 @@ def test_file_of_an_unregistered_broker_does_not_count(start):
     cluster.world.run_for(1)
 
     assert response.error_code == ErrorCode.NONE
-    assert minimums_in_use(cluster) == {1}
+    assert minimums_in_use(cluster) == {None}
     assert list(settings_by_node(active(cluster).image)) == [1, 2, 4]
 
 

@@ -97,7 +97,7 @@ class ClusterLoad:
 
 
 @contextmanager
-def loaded(bootstrap: str, *, min_insync_replicas: int = 2, is_paced: bool = True) -> Iterator[ClusterLoad]:
+def loaded(bootstrap: str, *, min_insync_replicas: int | None = 2, is_paced: bool = True) -> Iterator[ClusterLoad]:
     """Run the load during the block. Afterwards, check that all acknowledged records are stored correctly.
 
     A paced load has its full speed only around `progress`, so call that directly before each fault."""
@@ -121,9 +121,9 @@ def loaded(bootstrap: str, *, min_insync_replicas: int = 2, is_paced: bool = Tru
     assert check(bootstrap, topic, PARTITIONS, load.accounts) > 0
 
 
-def create_topic(bootstrap: str, topic: str, min_insync_replicas: int, partitions: int = PARTITIONS) -> None:
+def create_topic(bootstrap: str, topic: str, min_insync_replicas: int | None, partitions: int = PARTITIONS) -> None:
     client = AdminClient({"bootstrap.servers": bootstrap, "log_level": 0})
-    configs = {"min.insync.replicas": str(min_insync_replicas)}
+    configs = {"min.insync.replicas": str(min_insync_replicas)} if min_insync_replicas else {}
     new = NewTopic(topic, num_partitions=partitions, replication_factor=REPLICAS, config=configs)
     client.create_topics([new])[topic].result(DEADLINE_S)
 

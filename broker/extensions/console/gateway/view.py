@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from millstream.broker.config import BrokerConfig, parse_super_users, topic_value
 from millstream.broker.config.definition import Value
-from millstream.broker.config.describe import DescribedConfig, describe_topic
+from millstream.broker.config.describe import DescribedConfig, describe_topic, with_default_min_isr
 from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.console.gateway.permissions import (
@@ -35,15 +35,22 @@ from millstream.protocol.config_numbers import ResourceType
 class TopicSettings:
     """The settings of one topic. `own` are those that it does not inherit from the broker."""
 
-    own: Mapping[str, str]
+    _name: str
+    _image: MetadataImage
     _inherited: BrokerConfig
+
+    @property
+    def own(self) -> Mapping[str, str]:
+        return self._image.topic_configs(self._name)
 
     def value(self, name: str) -> Value:
         return topic_value(self._inherited, self.own, name)
 
     def with_defaults(self) -> list[tuple[DescribedConfig, DescribedConfig]]:
         """A pair for each setting: as it is for this topic, and as it would be if the topic overrode nothing."""
-        return list(zip(describe_topic(self._inherited, self.own), describe_topic(self._inherited, {}), strict=True))
+        topic = self._image.topic(self._name)
+        config = with_default_min_isr(self._inherited, 0 if topic is None else self._image.most_machines(topic))
+        return list(zip(describe_topic(config, self.own), describe_topic(config, {}), strict=True))
 
 
 class ClusterView:
@@ -131,4 +138,4 @@ class ClusterView:
         return self._services.logs.data_directory, replicas
 
     def _settings(self, topic: str) -> TopicSettings:
-        return TopicSettings(self._services.metadata.image.topic_configs(topic), self._services.config)
+        return TopicSettings(topic, self._services.metadata.image, self._services.config)

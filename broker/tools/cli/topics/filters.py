@@ -8,6 +8,9 @@ from typing import Annotated
 
 import typer
 
+from millstream.broker.client.configs import is_set
+from millstream.broker.config.topic_configs import default_min_isr
+from millstream.protocol.messages.configs import DescribeConfigsResourceResult
 from millstream.protocol.messages.metadata import MetadataResponsePartition
 
 
@@ -24,12 +27,23 @@ class PartitionFilter:
     def is_chosen(self) -> bool:
         return self != PartitionFilter()
 
-    def shows(self, partition: MetadataResponsePartition, *, min_isr: int, adding: Collection[int]) -> bool:
-        """`adding` are the replicas that a reassignment adds. They need not be in the ISR yet."""
+    def shows(
+        self,
+        partition: MetadataResponsePartition,
+        *,
+        setting: DescribeConfigsResourceResult | None,
+        adding: Collection[int],
+    ) -> bool:
+        """`setting` is the topic's min.insync.replicas. `adding` are the replicas that a reassignment adds. They need
+        not be in the ISR yet."""
         in_sync, has_leader = len(partition.isr_nodes), partition.leader_id >= 0
+        replicas = len(partition.replica_nodes) - len(adding)
+        min_isr = int(setting.value) if setting and setting.value else 1
+        if setting and not is_set(setting):  # the topic reports the default of its partition with the most replicas
+            min_isr = min(min_isr, default_min_isr(replicas))
         return (
             not self.is_chosen
-            or (self.under_replicated and in_sync < len(partition.replica_nodes) - len(adding))
+            or (self.under_replicated and in_sync < replicas)
             or (self.unavailable and not has_leader)
             or (self.under_min_isr and (in_sync < min_isr or not has_leader))
             or (self.at_min_isr and in_sync == min_isr)

@@ -296,7 +296,6 @@ def _partition_rows(
     adding: Mapping[TopicPartition, Collection[int]],
 ) -> list[dict[str, object]]:
     setting = configs.get("min.insync.replicas")
-    min_isr = int(setting.value) if setting and setting.value else 1
     return [
         {
             "partition": partition.partition_index,
@@ -306,7 +305,7 @@ def _partition_rows(
             "isr": partition.isr_nodes,
         }
         for partition in sorted(topic.partitions, key=lambda partition: partition.partition_index)
-        if only.shows(partition, min_isr=min_isr, adding=adding.get((topic.name or "", partition.partition_index), ()))
+        if only.shows(partition, setting=setting, adding=adding.get((topic.name or "", partition.partition_index), ()))
     ]
 
 
