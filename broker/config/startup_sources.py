@@ -22,7 +22,7 @@ from millstream.broker.config.definition import ConfigError, ConfigErrors, neare
 from millstream.broker.config.kafka_compat_settings import kafka_only_names
 from millstream.broker.config.listeners import on_every_interface, with_port
 from millstream.broker.config.properties import read_properties_file, unescape_variable
-from millstream.broker.config.zookeeper import ZOOKEEPER_CONNECT, warn_of_missing_brokers
+from millstream.broker.config.zookeeper import ZOOKEEPER_CONNECT, refuse_missing_brokers
 
 _PREFIX = "KAFKA_"
 _BITNAMI_PREFIX = "KAFKA_CFG_"
@@ -83,8 +83,8 @@ class GivenSettings:
             config = BrokerConfig.from_properties(values)
         except ConfigError as error:
             raise _with_source(error, self.sources) from None
-        warnings = [*self.warnings, *warn_of_missing_brokers(config, values, self._spelled)]
-        return config.with_warnings(warnings) if warnings else config
+        refuse_missing_brokers(config, values, self._spelled)
+        return config.with_warnings(self.warnings) if self.warnings else config
 
     def _spelled(self, key: str) -> str:
         """The name with which the user sets `key` beside zookeeper.connect: as a variable, or as it is."""

@@ -1,7 +1,8 @@
-"""The warning for a broker that expects to find other brokers through ZooKeeper.
+"""Refuses a broker that expects to find other brokers through ZooKeeper.
 
-Millstream never connects to ZooKeeper, so each such broker begins a cluster of its own. A node sees only its own
-settings. They can suggest that there are other brokers, but they cannot prove it, so the node still starts.
+Millstream never connects to ZooKeeper, so each such broker would begin a cluster of its own, with a part of the
+records. A node sees only its own settings. If they merely look like those of a cluster, the user removes
+zookeeper.connect.
 """
 
 from __future__ import annotations
@@ -11,8 +12,8 @@ from collections.abc import Callable, Mapping
 from itertools import count
 
 from millstream.broker.config.broker_config import MIN_ISR, BrokerConfig
+from millstream.broker.config.definition import ConfigError
 from millstream.broker.config.listener_security import clients_need_login
-from millstream.broker.config.security_settings import parse_super_users
 
 ZOOKEEPER_CONNECT = "zookeeper.connect"
 
@@ -31,31 +32,29 @@ _CONTROLLER_PORT = 9193
 _VOTER_COUNT = 3
 
 
-def warn_of_missing_brokers(config: BrokerConfig, texts: Mapping[str, str], spelled: Callable[[str], str]) -> list[str]:
-    """Say that the node is alone, and which settings would form a cluster. Empty if it expects no other brokers.
+def refuse_missing_brokers(config: BrokerConfig, texts: Mapping[str, str], spelled: Callable[[str], str]) -> None:
+    """Raises ConfigError if the node would be alone, but expects other brokers. It says which settings form a cluster.
 
     `texts` are the configured settings. `spelled` returns the name of a setting as the user must write it."""
     if not texts.get(ZOOKEEPER_CONNECT) or config.controller_quorum_bootstrap_servers or not config.is_broker:
-        return []
+        return
     if len(config.controller_quorum_voters) > 1 or not config.is_controller:
-        return []
+        return
     host = next(each.host for each in config.advertised_listeners if each.name == config.inter_broker_listener_name)
     sign = _sign_of_other_brokers(config, texts, host)
     if not sign:
-        return []
-    warnings = [
-        f"this broker is alone, although {sign} suggests that there are others. Millstream does not use ZooKeeper, so "
-        "each broker is a separate cluster with its own records. To form one cluster, start all brokers with empty "
-        "data directories and settings like those below. controller.quorum.voters must list the id and host of every "
-        "broker, and must be the same on all of them",
-        *(f"    {spelled(key)}={value}" for key, value in _cluster_settings(config, host).items()),
-    ]
+        return
     if clients_need_login(config.authorizer_class_name, config.listeners):
-        warnings.append(
-            "those settings are only for development: they give all permissions to anybody who connects without "
-            "authentication. docs/operations/cluster-security.md shows how nodes authenticate each other"
-        )
-    return warnings
+        how = " in docs/operations/cluster-security.md"
+    else:
+        how = ":" + "".join(f"\n    {spelled(key)}={value}" for key, value in _cluster_settings(config, host).items())
+    raise ConfigError(
+        f"{sign} suggests that there are other brokers, but Millstream does not use ZooKeeper: each broker would be a "
+        f"separate cluster with its own records. If this is the only broker, remove {spelled(ZOOKEEPER_CONNECT)}. To "
+        "form one cluster, start all brokers with empty data directories, the same controller.quorum.voters, and "
+        f"settings like those{how}",
+        key=ZOOKEEPER_CONNECT,
+    )
 
 
 def _sign_of_other_brokers(config: BrokerConfig, texts: Mapping[str, str], host: str) -> str:
@@ -75,15 +74,12 @@ def _cluster_settings(config: BrokerConfig, host: str) -> dict[str, str]:
     listeners = [each for each in config.listeners if each.name != "CONTROLLER"]
     port = next(port for port in count(_CONTROLLER_PORT) if all(each.port != port for each in listeners))
     voters = [f"{node_id}@{name}:{port}" for node_id, name in _probable_brokers(config.node_id, host).items()]
-    settings = {
+    return {
         "node.id": str(config.node_id),
         "controller.quorum.voters": ",".join(voters),
         "controller.listener.names": "CONTROLLER",
         "listeners": ",".join([*map(str, listeners), f"CONTROLLER://:{port}"]),
     }
-    if config.authorizer_class_name:
-        settings["super.users"] = ";".join(sorted({*parse_super_users(config.super_users), "User:ANONYMOUS"}))
-    return settings
 
 
 def _probable_brokers(node_id: int, host: str) -> dict[int, str]:

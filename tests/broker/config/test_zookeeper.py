@@ -1,14 +1,18 @@
-"""A broker that expects others through ZooKeeper says that it is alone."""
+"""A broker that expects others through ZooKeeper refuses to start alone."""
 
 import pytest
 
-from millstream.broker.config import load_config
+from millstream.broker.config import ConfigError, load_config
 
 SINGLE = {"KAFKA_ZOOKEEPER_CONNECT": "zoo:2181", "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://kafka:9092"}
 
 
-def is_warned(environ):
-    return any("is alone" in warning for warning in load_config(environ=environ).warnings)
+def refusal_of(environ):
+    try:
+        load_config(environ=environ)
+    except ConfigError as error:
+        return str(error)
+    return ""
 
 
 @pytest.mark.parametrize(
@@ -26,8 +30,14 @@ def is_warned(environ):
         ({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://k1:9092", "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "1"}, False),
     ],
 )
-def test_broker_warns_only_when_its_settings_suggest_other_brokers(changes, expects_others):
-    assert is_warned(SINGLE | changes) == expects_others
+def test_broker_is_refused_only_when_its_settings_suggest_other_brokers(changes, expects_others):
+    refusal = refusal_of(SINGLE | changes)
+    assert "only broker, remove KAFKA_ZOOKEEPER_CONNECT" in refusal if expects_others else not refusal
+
+
+def test_secured_broker_is_not_advised_to_open_a_listener_without_a_login():
+    secured = {"KAFKA_BROKER_ID": "2", "KAFKA_AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer"}
+    assert refusal_of(SINGLE | secured).endswith("cluster-security.md")
 
 
 @pytest.mark.parametrize(("prefix", "first_id"), [("KAFKA_", 1), ("KAFKA_CFG_", 0), ("KAFKA_", 101)])
@@ -38,11 +48,9 @@ def test_printed_variables_give_all_brokers_the_same_voters(prefix, first_id):
             f"{prefix}BROKER_ID": str(node_id),
             f"{prefix}ZOOKEEPER_CONNECT": "zoo:2181",
             f"{prefix}LISTENERS": f"PLAINTEXT://{host}:9092",
-            f"{prefix}AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer",
         }
 
-        environ |= dict(line.strip().split("=") for line in load_config(environ=environ).warnings if line[0] == " ")
+        environ |= dict(line.strip().split("=") for line in refusal_of(environ).splitlines()[1:])
 
         voters = load_config(environ=environ).controller_quorum_voters
         assert {voter.node_id: voter.address.host for voter in voters} == hosts
-        assert not is_warned(environ)
