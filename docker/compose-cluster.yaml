@@ -24,7 +24,7 @@ services:
   kafka-1:
     <<: *node
     hostname: kafka-1
-    ports: ["9092:9092", "127.0.0.1:9644:9644"]
+    ports: ["127.0.0.1:9092:9092", "127.0.0.1:9644:9644"]
     environment:
       <<: *settings
       KAFKA_NODE_ID: "1"
@@ -34,7 +34,7 @@ services:
   kafka-2:
     <<: *node
     hostname: kafka-2
-    ports: ["9093:9092", "127.0.0.1:9645:9645"]
+    ports: ["127.0.0.1:9093:9092", "127.0.0.1:9645:9645"]
     environment:
       <<: *settings
       KAFKA_NODE_ID: "2"
@@ -44,7 +44,7 @@ services:
   kafka-3:
     <<: *node
     hostname: kafka-3
-    ports: ["9094:9092", "127.0.0.1:9646:9646"]
+    ports: ["127.0.0.1:9094:9092", "127.0.0.1:9646:9646"]
     environment:
       <<: *settings
       KAFKA_NODE_ID: "3"

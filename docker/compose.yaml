@@ -1,7 +1,7 @@
 # One broker. Other containers connect to kafka:29092, clients on the host to localhost:9092. The console is at
 # http://localhost:9644.
 #   docker compose -f docker/compose.yaml up --build
-# To use four cores, set KAFKA_PROCESSES: "4", the ports "9092-9095:9092-9095" and mem_limit: 512m.
+# To use four cores, set KAFKA_PROCESSES: "4", the ports "127.0.0.1:9092-9095:9092-9095" and mem_limit: 512m.
 services:
   kafka:
     build:
@@ -10,7 +10,7 @@ services:
     image: millstream
     hostname: kafka
     ports:
-      - "9092:9092"
+      - "127.0.0.1:9092:9092"
       - "127.0.0.1:9644:9644"
     environment:
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka:29092,PLAINTEXT_HOST://localhost:9092

@@ -4,5 +4,6 @@ services:
   kafka:
     image: millstream
     ports: ["127.0.0.1:9092:9092", "127.0.0.1:9644:9644"]
+    stop_grace_period: 120s
     environment: {KAFKA_SETUP_FILE: /setup/millstream.yaml}
     volumes: ["./millstream.yaml:/setup/millstream.yaml:ro"]

@@ -1,5 +1,7 @@
 """What the Docker image does with the environment variables of other images."""
 
+import re
+
 import pytest
 import yaml
 from style.source_files import ROOT
@@ -156,10 +158,19 @@ def test_container_says_what_its_registry_needs_to_be_reached(host, note):
     assert note in registry_text(config, f"http://{host}:8081", in_container=True)
 
 
-@pytest.mark.parametrize("name", ["compose.yaml", "compose-cluster.yaml"])
-def test_compose_file_gives_its_nodes_the_time_to_stop(name):
-    for service in yaml.safe_load((ROOT / "docker" / name).read_text())["services"].values():
+@pytest.mark.parametrize("name", ["docker/compose.yaml", "docker/compose-cluster.yaml", "examples/setup/compose.yaml"])
+def test_compose_file_gives_its_nodes_the_time_to_stop_and_keeps_them_off_the_network(name):
+    for service in yaml.safe_load((ROOT / name).read_text())["services"].values():
         assert int(service["stop_grace_period"].removesuffix("s")) >= 30
+        assert all(port.startswith("127.0.0.1:") for port in service["ports"])
+
+
+def test_guide_gives_brokers_the_time_to_stop_and_keeps_them_off_the_network():
+    guide = (ROOT / "docs/guides/docker.md").read_text()
+    assert {each.rpartition(":")[0].rpartition(":")[0] for each in re.findall(r'(?:-p |\[")(\d[\d.:-]+)', guide)} == {
+        "127.0.0.1"
+    }
+    assert all("--stop-timeout" in line for line in re.findall("docker run .* -p .*", guide))
 
 
 @pytest.mark.parametrize("name", ["compose.yaml", "compose-cluster.yaml"])
@@ -168,4 +179,4 @@ def test_compose_file_publishes_the_ports_that_its_nodes_print(name):
         environment, published = service["environment"], service["ports"]
         console = environment.get("KAFKA_ADMIN_PORT", "9644")
         assert f"127.0.0.1:{console}:{console}" in published
-        assert f"{environment['KAFKA_ADVERTISED_LISTENERS'].rpartition('localhost:')[2]}:9092" in published
+        assert f"127.0.0.1:{environment['KAFKA_ADVERTISED_LISTENERS'].rpartition('localhost:')[2]}:9092" in published
