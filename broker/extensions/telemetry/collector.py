@@ -1,7 +1,7 @@
 """Sends metrics to an OpenTelemetry collector: OTLP over HTTP, one request at a time.
 
 Clients send the changes since their last metrics, so what is dropped is missing for ever. Therefore metrics are sent
-again if the collector cannot be reached, or says that it is busy.
+again if the collector cannot be reached, or says that it is busy. A redirect counts as a refusal.
 """
 
 from __future__ import annotations
@@ -10,15 +10,18 @@ import asyncio
 import email.utils
 import logging
 import time
+from base64 import b64encode
 from collections import deque
 from collections.abc import Iterator
 from http.client import BadStatusLine, HTTPException
 from math import inf
 from urllib.error import HTTPError
+from urllib.parse import unquote_to_bytes, urlsplit
 
-from millstream.broker.blocking_http import HttpClient, cause_of
+from millstream.broker.blocking_http import FAILURES, HttpClient, cause_of
 from millstream.broker.event_loop.background import Drainer
 from millstream.broker.event_loop.task_failures import QUIET_S, RECURS_AFTER_S
+from millstream.broker.extensions.telemetry.otlp import rejection_in
 from millstream.broker.health.background import service_finding
 from millstream.broker.health.findings import Finding
 from millstream.broker.network.limited_warnings import LimitedWarnings
@@ -38,9 +41,11 @@ RETRY_S_MAX = 300.0
 # Without a Retry-After, each wait is twice as long as the one before.
 FIRST_WAIT_S, WAIT_S_MAX = 0.1, 30.0
 PATH = "/v1/metrics"
+RESPONSE_BYTES_MAX = 1024 * 1024
+REASON_CHARACTERS_MAX = 300
 
-_CLIENT = HttpClient(timeout_s=TIMEOUT_S, uses_proxy=True, follows_redirects=True)
-_HEADERS = {"Content-Type": "application/x-protobuf"}
+_CLIENT = HttpClient(timeout_s=TIMEOUT_S, uses_proxy=True)
+_PROTOBUF = "application/x-protobuf"
 # HTTP statuses after which the same request may succeed later, according to the OTLP specification.
 _BUSY = frozenset({429, 502, 503, 504})
 # The first bytes of HTTP/2, by which a gRPC server begins each connection: the type of the frame is SETTINGS.
@@ -63,8 +68,16 @@ class Collector:
     def __init__(
         self, endpoint: str, *, clock: Clock, loop: asyncio.AbstractEventLoop, memory: MemoryShares = UNLIMITED
     ) -> None:
-        """`endpoint`: an address such as http://127.0.0.1:4318, with or without the path of the metrics."""
-        self._url = endpoint if endpoint.endswith(PATH) else endpoint.rstrip("/") + PATH
+        """`endpoint`: an address such as http://127.0.0.1:4318, with or without a login and the path of the metrics."""
+        parts = urlsplit(endpoint)
+        login, _, place = parts.netloc.rpartition("@")
+        # For the log. It lacks the login and the query, which may be secret.
+        self._url = f"{parts.scheme}://{place}{parts.path.rstrip('/').removesuffix(PATH)}{PATH}"
+        self._query = parts.query and f"?{parts.query}"
+        self._headers = {"Content-Type": _PROTOBUF}
+        if login:
+            credentials = unquote_to_bytes(login if ":" in login else f"{login}:")
+            self._headers["Authorization"] = f"Basic {b64encode(credentials).decode()}"
         self._loop = loop
         self._waiting: deque[bytes] = deque()
         self._waiting_bytes = 0
@@ -140,16 +153,26 @@ class Collector:
         """Send metrics in one HTTP request. Raises _Busy or _Refused."""
         began_s = self._loop.time()
         try:
-            await self._threads.run(self._post, metrics)
+            rejected_count, reason = await self._threads.run(self._post, metrics)
         except (OSError, HTTPException) as error:
             self._failing_since_s = min(self._failing_since_s, began_s)
             self._failed_s, self._cause = self._loop.time(), cause_of(error)
             raise _outcome_of(error) from error
         self._failing_since_s = inf
+        if rejected_count:
+            raise _Refused(f"it has rejected {rejected_count} data points: {reason[:REASON_CHARACTERS_MAX]!r}")
 
-    def _post(self, metrics: bytes) -> None:
-        with _CLIENT.request("POST", self._url, headers=_HEADERS, body=metrics) as response:
+    def _post(self, metrics: bytes) -> tuple[int, str]:
+        """Returns how many data points were rejected, and why."""
+        with _CLIENT.request("POST", self._url + self._query, headers=self._headers, body=metrics) as response:
             response.require_success()
+            kind = response.headers.get_content_type()
+            if kind == "text/html":
+                raise _Refused("it answers with a web page, such as the login page of a proxy")
+            try:
+                return rejection_in(response.read(RESPONSE_BYTES_MAX)) if kind == _PROTOBUF else (0, "")
+            except FAILURES as error:  # the collector may have stored the metrics, so they are not sent again
+                raise _Refused("its response cannot be read") from error
 
 
 def _outcome_of(error: Exception) -> _Busy | _Refused:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from opentelemetry.proto.metrics.v1.metrics_pb2 import MetricsData
 
-from millstream.broker.extensions.telemetry.apis import with_attributes
+from millstream.broker.extensions.telemetry.otlp import with_attributes
 
 
 def test_attributes_are_added_to_each_resource() -> None:
