@@ -78,8 +78,8 @@ def open_stores(obstore: Any, url: str, options: Mapping[str, str]) -> tuple[Any
             key = f"rsm.config.{name}"
             raise ConfigError(f"the object store does not accept {key}: {error}", key=key) from None
         raise ConfigError(
-            f"the object store cannot be used: {error}. Check rsm.config.url={url} and the other settings that begin "
-            "with rsm.config.",
+            f"the object store cannot be used: {str(error).replace(url, '(hidden)')}. Check rsm.config.url and the "
+            "other settings that begin with rsm.config.",
             key="rsm.config.url",
         ) from None
 
@@ -129,17 +129,17 @@ def _open(obstore: Any, url: str, options: Mapping[str, str], retries: Mapping[s
 def _check_addresses(obstore: Any, url: str, options: Mapping[str, str]) -> None:
     """Raise ConfigError for a URL without a bucket, or an endpoint without http:// or https://.
 
-    obstore accepts both, and then fails at every request."""
+    obstore accepts both, and then fails at every request. No message shows an address, which may have a login."""
     if url.startswith(("http://", "https://")) and _is_plain_server(obstore, url):
         raise ConfigError(
-            f"rsm.config.url={url} must name a bucket, such as s3://BUCKET/FOLDER. The address of its server belongs "
+            "rsm.config.url must name a bucket, such as s3://BUCKET/FOLDER. The address of its server belongs "
             "into rsm.config.endpoint",
             key="rsm.config.url",
         )
     for name, text in options.items():
         if _is_address(name) and not text.startswith(("http://", "https://")):
             key = f"rsm.config.{name}"
-            raise ConfigError(f"{key}={text} must begin with http:// or https://", key=key)
+            raise ConfigError(f"{key} must begin with http:// or https://", key=key)
 
 
 def _is_plain_server(obstore: Any, url: str) -> bool:

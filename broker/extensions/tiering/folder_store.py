@@ -209,7 +209,7 @@ def open_folder(url: str) -> FolderStore:
     parts = urlsplit(url)
     folder = unquote(parts.path).strip("/")
     if parts.netloc not in ("", "localhost") or not folder:
-        raise ConfigError(f"the address of a folder is like file:///srv/records, not {url}", key="rsm.config.url")
+        raise ConfigError("rsm.config.url must name a folder like file:///srv/records", key="rsm.config.url")
     try:
         return FolderStore(f"/{folder}")
     except OSError as error:

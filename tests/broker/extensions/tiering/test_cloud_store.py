@@ -75,22 +75,23 @@ S3 = {"region": "r"}
 @pytest.mark.parametrize(
     ("url", "options", "reason"),
     [
-        ("ftp://host/folder", {}, "ftp://host/folder"),
+        ("ftp://a:secret@host/folder", {}, "Unable to recognise URL"),
         ("s3://bucket", {"acces_key": "a"}, r"rsm\.config\.acces_key: .*'acces_key' is not valid"),
         ("s3://bucket", S3 | {"timeout": "30"}, r"rsm\.config\.timeout: .*\"30\" as Duration"),
         ("s3://bucket", S3 | {"http1_only": "maybe"}, r"rsm\.config\.http1_only: .*\"maybe\" as boolean"),
         ("s3://bucket", S3 | {"default_headers": "a: b"}, r"rsm\.config\.default_headers"),
         ("s3://bucket", S3 | {"aws_timeout": "3s"}, r"rsm\.config\.aws_timeout"),
-        ("s3://bucket", {"endpoint": "minio:9000"}, r"rsm\.config\.endpoint=minio:9000 must begin with http"),
+        ("s3://bucket", {"endpoint": "a:secret@minio:9000"}, r"rsm\.config\.endpoint must begin with http"),
         ("http://minio:9000/bucket", {}, r"must name a bucket, such as s3://BUCKET/FOLDER"),
-        ("https://minio/bucket", S3, r"must name a bucket, such as s3://BUCKET/FOLDER"),
+        ("https://minio/bucket?sig=secret", S3, r"must name a bucket, such as s3://BUCKET/FOLDER"),
         ("az://container/folder", {}, "Account must be specified"),
         ("gs://bucket", {"service_account": "/missing.json"}, r"rsm\.config\.service_account: .*/missing.json"),
     ],
 )
 def test_wrong_settings_are_refused_with_their_name(url: str, options: dict[str, str], reason: str) -> None:
-    with pytest.raises(ConfigError, match=reason):
+    with pytest.raises(ConfigError, match=reason) as refusal:
         CloudStore(url, options)
+    assert "secret" not in str(refusal.value)
 
 
 def test_every_option_of_the_http_client_is_accepted_for_every_provider() -> None:

@@ -110,8 +110,8 @@ def test_folder_that_cannot_be_used_is_refused_with_the_reason(tmp_path):
     (tmp_path / "file").write_text("")
     for url, options, reason in [
         (f"file://{tmp_path}/file/folder", {}, "file/folder cannot be used: Not a directory"),
-        ("file://srv/records", {}, "is like file:///srv/records, not file://srv/records"),
-        ("file:///", {}, "is like file:///srv/records"),
+        ("file://srv/records", {}, "a folder like file:///srv/records$"),
+        ("file:///", {}, "a folder like file:///srv/records"),
         (f"file://{tmp_path}", {"region": "x"}, "rsm.config.region has no meaning for a folder"),
     ]:
         with pytest.raises(ConfigError, match=reason):
