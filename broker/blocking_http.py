@@ -34,7 +34,8 @@ class HttpClient:
     `timeout_s` limits each wait for the server, and `connect_timeout_s` the wait for a connection if that is shorter.
     Without `tls`, the certificate authorities of the system are trusted.
     `uses_proxy`: the server may be on the internet, so `https_proxy`, `http_proxy` and `no_proxy` apply.
-    `follows_redirects`: the next request has neither the headers nor the body, so credentials never follow."""
+    `follows_redirects`: the next request has neither the headers nor the body, so credentials never follow. After
+    https, only https is followed."""
 
     timeout_s: float
     connect_timeout_s: float | None = None
@@ -191,4 +192,6 @@ class _Redirects(urllib.request.HTTPRedirectHandler):
         self, req: urllib.request.Request, fp: IO[bytes], code: int, msg: str, headers: HTTPMessage, newurl: str
     ) -> urllib.request.Request | None:
         fp.close()  # urllib would read the content of the redirect without a limit
+        if req.type == "https" and not newurl.lower().startswith("https:"):
+            return None
         return super().redirect_request(req, fp, code, msg, headers, newurl)

@@ -52,7 +52,6 @@ from millstream.broker.config.listener_security import (
     warn_of_open_listeners,
     warn_of_repeated_options,
     warn_of_unlisted_suites,
-    warn_of_unverified_tokens,
     without_listener,
 )
 from millstream.broker.config.listeners import (
@@ -421,8 +420,7 @@ def _resolve_listeners(values: dict[str, Any], static: Mapping[str, str]) -> lis
     for name in {listener.name: None for listener in every} | dict.fromkeys(sorted(controllers)):
         security = security_of(name, protocols[name], static)
         check_logins(security)
-        warnings += warn_of_unverified_tokens(security) + warn_of_repeated_options(security)
-        warnings += warn_of_unlisted_suites(security)
+        warnings += warn_of_repeated_options(security) + warn_of_unlisted_suites(security)
     if "broker" not in values["process_roles"]:
         listeners = ()
     _resolve_inter_broker_listener(values, listeners)

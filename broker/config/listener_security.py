@@ -34,6 +34,7 @@ from millstream.protocol.config_numbers import ConfigType
 LISTENER_PREFIX = "listener.name."
 JAAS_CONFIG = "sasl.jaas.config"
 CLIENT_AUTH = "ssl.client.auth"
+KERBEROS_RULES = "sasl.kerberos.principal.to.local.rules"
 REAUTH_MS = "connections.max.reauth.ms"
 # The lowest connections.max.reauth.ms. As in Kafka, a connection may log in again only once a second, so shorter
 # sessions would keep closing all connections.
@@ -51,6 +52,8 @@ _USED_BY = {"sasl.oauthbearer.": "oauthbearer", "sasl.kerberos.": "gssapi"}
 
 # Java providers that are chosen for speed, or come with a JVM. They protect no better than OpenSSL.
 _ORDINARY_PROVIDER = re.compile(r"(?!.*fips).*(conscrypt|openssl|corretto|openjsse|ibmjsse)", re.I)
+# A password may contain an unescaped slash. Then the text after the colon is no port.
+_LOGIN_IN_URL = re.compile(r"https?://([^/]*|[^/:\[]*:(?![0-9]*/).*)@", re.I)
 _DEFINITIONS = definitions_of(SecuritySettings)
 # The definitions of the connection limits that can be set per listener. They apply in addition to the broker's limits.
 _LIMITS = {
@@ -105,16 +108,22 @@ def security_of(name: str, protocol: str, texts: Mapping[str, str]) -> ListenerS
         # Clients log in with SASL here, so they need a certificate only if the listener has its own ssl.client.auth.
         values["ssl_client_auth"] = "none"
     settings = SecuritySettings(**values)
+    for key in ("sasl.oauthbearer.jwks.endpoint.url", "sasl.oauthbearer.token.endpoint.url"):
+        refuse_login_in(key, values[_DEFINITIONS[key].attribute] or "")
     rules = PrincipalRules("ssl.principal.mapping.rules", settings.ssl_principal_mapping_rules)
-    kerberos_rules = KerberosRules(
-        "sasl.kerberos.principal.to.local.rules", settings.sasl_kerberos_principal_to_local_rules
-    )
+    kerberos_rules = KerberosRules(KERBEROS_RULES, settings.sasl_kerberos_principal_to_local_rules)
     reauth_ms: dict[str, Any] = {
         mechanism: dataclasses.replace(_DEFINITIONS[REAUTH_MS], name=key).parse(texts[key])
         for mechanism in MECHANISMS
         if (key := f"{prefix}{mechanism.lower()}.{REAUTH_MS}") in texts
     }
     return ListenerSecurity(name, protocol, settings, rules, kerberos_rules, modules, reauth_ms)
+
+
+def refuse_login_in(key: str, url: str) -> None:
+    """Raises ConfigError if the address has a login. It would never be sent, but DescribeConfigs and logs show it."""
+    if _LOGIN_IN_URL.match(url):
+        raise ConfigError(f"{key} must not contain USER:PASSWORD@: remove the login", key=key)
 
 
 def _with_mechanism(setting: str) -> list[str]:
@@ -213,12 +222,10 @@ def check_logins(security: ListenerSecurity) -> None:
             raise ConfigError(
                 f"{prefix}{mechanism.lower()}.{JAAS_CONFIG} names the login module of {module.kind}", key=None
             )
-        if mechanism == "OAUTHBEARER" and not security.settings.sasl_oauthbearer_jwks_endpoint_url:
-            raise ConfigError(
-                f"the listener {security.name} accepts OAUTHBEARER, but has no keys to check tokens with: set "
-                "sasl.oauthbearer.jwks.endpoint.url",
-                key="sasl.enabled.mechanisms",
-            )
+        if mechanism == "OAUTHBEARER":
+            _check_tokens(security)
+        if mechanism == "GSSAPI" and security.kerberos_rules.problem:
+            raise ConfigError(security.kerberos_rules.problem, key=KERBEROS_RULES)
         if mechanism == "GSSAPI" and (module is None or module.keytab is None):
             raise ConfigError(
                 f"the listener {security.name} accepts GSSAPI, but has no Kerberos principal: set "
@@ -233,6 +240,23 @@ def check_logins(security: ListenerSecurity) -> None:
                 'org.apache.kafka.common.security.plain.PlainLoginModule required user_NAME="PASSWORD";',
                 key="sasl.enabled.mechanisms",
             )
+
+
+def _check_tokens(security: ListenerSecurity) -> None:
+    """An audience is optional: without one, all tokens that name an audience are refused."""
+    settings = security.settings
+    if not settings.sasl_oauthbearer_jwks_endpoint_url:
+        raise ConfigError(
+            f"the listener {security.name} accepts OAUTHBEARER, but has no keys to check tokens with: set "
+            "sasl.oauthbearer.jwks.endpoint.url",
+            key="sasl.enabled.mechanisms",
+        )
+    if not settings.sasl_oauthbearer_expected_issuer and not settings.sasl_oauthbearer_allow_unverified_issuer:
+        raise ConfigError(
+            f"the listener {security.name} would accept the tokens of every issuer that uses the provider's keys, such "
+            'as other tenants: set sasl.oauthbearer.expected.issuer to the claim "iss" of your tokens',
+            key="sasl.enabled.mechanisms",
+        )
 
 
 def warn_of_ignored_settings(texts: Mapping[str, str], listeners: Sequence[Listener]) -> list[str]:
@@ -275,30 +299,6 @@ def warn_of_unlisted_suites(security: ListenerSecurity) -> list[str]:
         f"ssl.cipher.suites cannot limit TLS 1.3, so the listener {security.name} also accepts {', '.join(unlisted)}: "
         + ("add them to the list" if newer else "add them to the list, or set ssl.enabled.protocols=TLSv1.2")
     ]
-
-
-def warn_of_unverified_tokens(security: ListenerSecurity) -> list[str]:
-    """Warnings if a listener uses OAUTHBEARER, but no expected audience or issuer is configured.
-
-    Kafka 4.4 refuses to start in this case."""
-    settings = security.settings
-    if not security.uses_sasl or "OAUTHBEARER" not in settings.sasl_enabled_mechanisms:
-        return []
-    warnings = []
-    if not settings.sasl_oauthbearer_expected_audience:
-        accepted = "accepts tokens that the identity provider issued for other services"
-        refused = 'refuses tokens that name an audience ("aud")'
-        warnings.append(
-            f"the listener {security.name} "
-            f"{accepted if settings.sasl_oauthbearer_allow_unverified_audience else refused}: set "
-            "sasl.oauthbearer.expected.audience to the name of this cluster at the identity provider"
-        )
-    if not settings.sasl_oauthbearer_expected_issuer and not settings.sasl_oauthbearer_allow_unverified_issuer:
-        warnings.append(
-            f"the listener {security.name} accepts tokens of every issuer that uses the provider's keys: set "
-            "sasl.oauthbearer.expected.issuer"
-        )
-    return warnings
 
 
 def warn_of_open_listeners(listeners: Sequence[Listener]) -> list[str]:

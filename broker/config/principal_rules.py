@@ -20,9 +20,16 @@ logger = logging.getLogger(__name__)
 _PART = r"((?:\\.|[^\\/])*)"
 # Patterns contain commas, so the rules cannot be split at them.
 _RULE = re.compile(rf"\s*(?:(DEFAULT)|RULE:{_PART}/{_PART}/([LU]?))\s*(?:,|$)", re.DOTALL)
-_REFERENCE = re.compile(r"\\(.)|\$(\d)(\d*)", re.DOTALL)
+# The parts of a replacement that Java's `Matcher.appendReplacement` interprets.
+_REFERENCE = re.compile(r"\\(?P<escaped>.)|\$(?P<digits>[0-9]+)|\$\{(?P<name>\w+)\}|[$\\]", re.DOTALL)
+# What Java reads otherwise than `regex`: a class within a class, an intersection, and three escapes.
+_UNLIKE_JAVA = re.compile(r"(?P<unlike>\\[0v]|\\b\{g\}|\[\^?+\]?+(?:\\[^0v]|[^\\\]])*?(?:\[|&&|\\[0v]))|\\.", re.DOTALL)
 # The later rules are not tried, because they could give the name of another user.
 _TOO_SLOW = "%s takes too long for the name %r, so the login is refused"
+_AMBIGUOUS = (
+    "the login of %r is refused, because its rule in ssl.principal.mapping.rules means the user %r, but %r in Kafka: "
+    "enclose the pattern in ^(?: and )$"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,12 +41,17 @@ class _Rule:
     case: str = ""
 
     def apply(self, name: str, matching: MatchingTime) -> str | None:
+        """The user name, or None if the rule does not apply. It is empty if the login must be refused."""
         if self.pattern is None:
             return name
         match = matching.run(self.pattern.fullmatch, name)
         if match is None:
             return None
         result = expand(self.replacement, match)
+        # Kafka replaces every match in the name. For `RULE:.*/guest/`, these are the name and its end.
+        if result != (of_kafka := matching.run(self.pattern.sub, partial(expand, self.replacement), name)):
+            logger.warning(_AMBIGUOUS, name, result, of_kafka)
+            return ""
         return {"L": result.lower(), "U": result.upper()}.get(self.case, result)
 
 
@@ -49,14 +61,15 @@ class PrincipalRules:
         RULE:^CN=(.*?),.*$/$1/L, DEFAULT
 
     `RULE:pattern/replacement/` has an optional L or U at its end for lower or upper case. The pattern must match the
-    whole name. The first rule that matches is used. DEFAULT is the name itself. A name that no rule matches is refused.
+    whole name. The first rule that matches is used. DEFAULT is the name itself. A name is refused if no rule
+    matches, or if its user would be empty.
     """
 
     def __init__(self, key: str, text: str) -> None:
         """Parse the value of the setting `key`. Raises ConfigError."""
         self._key = key
         self._rules: list[_Rule] = []
-        compiled = PatternSet().compiled
+        patterns = PatternSet()
         position, text = 0, text.strip() or "DEFAULT"
         while position < len(text):
             match = _RULE.match(text, position)
@@ -66,39 +79,74 @@ class PrincipalRules:
                 )
             default, pattern, replacement, case = match.groups()
             try:
-                self._rules.append(_Rule(None if default else compiled(pattern), replacement or "", case or ""))
+                rule = _Rule(None if default else patterns.compiled(pattern), replacement or "", case or "")
             except ValueError as error:
                 raise ConfigError(f"{key}: {error}", key=key) from None
+            if rule.pattern is not None and (
+                problem := _unlike_java(pattern) or _wrong_reference(rule.replacement, rule.pattern, keeps_numbers=True)
+            ):
+                raise ConfigError(f"{key}: {problem}", key=key)
+            self._rules.append(rule)
             position = match.end()
 
     def user_of(self, name: str) -> str | None:
-        """The user with this name in the certificate. None if no rule matches, or if the rules take too long."""
+        """The user with this name in the certificate. None if it is refused."""
         matching = MatchingTime(EVENT_LOOP_S_MAX)
         try:
-            return next((user for rule in self._rules if (user := rule.apply(name, matching)) is not None), None)
+            users = (rule.apply(name, matching) for rule in self._rules)
+            return next((user for user in users if user is not None), None) or None
         except TimeoutError:
             logger.warning(_TOO_SLOW, self._key, name)
             return None
 
 
 def expand(replacement: str, match: Match[str]) -> str:
-    """Insert the groups of `match` where `replacement` has Java's `$1`."""
-    return _REFERENCE.sub(lambda reference: _expand(reference, match), replacement)
+    """Insert the groups of `match` where `replacement` has Java's `$1` or `${name}`."""
+
+    def expanded(reference: re.Match[str]) -> str:
+        if (found := _group_of(reference, match.re)) is None:
+            return reference["escaped"] or reference[0]
+        group, rest = found
+        return (match[group] or "") + rest
+
+    return _REFERENCE.sub(expanded, replacement)
 
 
-def _expand(reference: re.Match[str], match: Match[str]) -> str:
-    """The text for one reference such as `$1`, or for one escaped character.
+def _group_of(reference: re.Match[str], pattern: Pattern[str]) -> tuple[int | str, str] | None:
+    """The group that a reference inserts, and the text behind it. None if it inserts none.
 
     Further digits belong to the number while there is such a group, otherwise they are text."""
-    escaped, digit, more = reference.groups()
-    if escaped is not None:
-        return str(escaped)
-    number, used = int(digit), 0
-    if number > match.re.groups:
-        return str(reference[0])
-    while used < len(more) and number * 10 + int(more[used]) <= match.re.groups:
-        number, used = number * 10 + int(more[used]), used + 1
-    return (match[number] or "") + more[used:]
+    if reference["name"] in pattern.groupindex:
+        return reference["name"], ""
+    digits = reference["digits"] or ""
+    lengths = [length for length in range(1, len(digits) + 1) if int(digits[:length]) <= pattern.groups]
+    return (int(digits[: lengths[-1]]), digits[lengths[-1] :]) if lengths else None
+
+
+def _wrong_reference(replacement: str, pattern: Pattern[str], *, keeps_numbers: bool) -> str:
+    """Why the replacement would give different names the same user by mistake, or "".
+
+    `keeps_numbers`: as in Kafka's rules for certificates, `$4` is text if there is no such group."""
+    references = list(_REFERENCE.finditer(replacement))
+    inserts_group = any(_group_of(each, pattern) for each in references)
+    for each in references:
+        if each["escaped"]:
+            is_text = inserts_group or not each["escaped"].isalnum()  # sed and Python write \1
+        else:
+            is_text = inserts_group and keeps_numbers and each["digits"] is not None
+        if not is_text and _group_of(each, pattern) is None:
+            return (
+                f"{each[0]} in the replacement {replacement} is no group of the pattern. Write $1 or ${{name}} for a "
+                "group, and \\$ for a dollar sign"
+            )
+    return ""
+
+
+def _unlike_java(pattern: str) -> str:
+    """Why the pattern would match other names than in Kafka, or ""."""
+    if not any(each["unlike"] for each in _UNLIKE_JAVA.finditer(pattern)):
+        return ""
+    return f"the pattern {pattern} is not supported: write it without [ and && inside of [], \\0, \\v and \\b{{g}}"
 
 
 _KERBEROS_RULE = re.compile(
@@ -119,6 +167,7 @@ class _KerberosRule:
     replacement: str = ""
     replaces_all: bool = False
     case: str = ""
+    problem: str = ""
 
     def apply(self, parts: Sequence[str], default_realm: str, matching: MatchingTime) -> str | None:
         """The user name, or None if the rule does not apply.
@@ -151,12 +200,16 @@ class KerberosRules:
 
     The first rule that applies is used. DEFAULT is the first component, if the realm is that of this node. A principal
     to which no rule applies is refused.
+
+    `problem` says why the rules must not be used for logins, or is empty. It is no exception, because the rules may be
+    stored in the metadata, where they can only be corrected while the node runs.
     """
 
     def __init__(self, key: str, rules: Sequence[str]) -> None:
         """Parse the value of the setting `key`. Raises ConfigError."""
         self._key = key
         self._rules = [_parse_kerberos_rule(key, rule) for rule in rules or ("DEFAULT",)]
+        self.problem = next((f"{key}: {rule.problem}" for rule in self._rules if rule.problem), "")
 
     def user_of(self, principal: str, default_realm: str) -> str | None:
         """The user with this principal. None if it is refused."""
@@ -191,14 +244,14 @@ def _parse_kerberos_rule(key: str, rule: str) -> _KerberosRule:
         )
     compiled = PatternSet().compiled
     try:
-        return _KerberosRule(
-            int(components),
-            text,
-            None if match is None else compiled(match),
-            None if pattern is None else compiled(pattern),
-            replacement or "",
-            repeated is not None,
-            case or "",
-        )
+        matched, replaced = (None if each is None else compiled(each) for each in (match, pattern))
     except ValueError as error:
         raise ConfigError(f"{key}: {rule} has an invalid pattern: {error}", key=key) from None
+    problem = _unlike_java(match or "") or _unlike_java(pattern or "")
+    if "$" in _PARAMETER.sub("", text):
+        problem = f"only $0 to $2 stand for the parts of a principal in [{components}:{text}]"
+    elif replaced is not None and not problem:
+        problem = _wrong_reference(replacement, replaced, keeps_numbers=False)
+    return _KerberosRule(
+        int(components), text, matched, replaced, replacement or "", repeated is not None, case or "", problem
+    )

@@ -92,10 +92,10 @@ class SecuritySettings:
         False, "Whether tokens for any audience are accepted if sasl.oauthbearer.expected.audience is not set."
     )
     sasl_oauthbearer_expected_issuer: str | None = string(
-        None, "The issuer (iss) that a token must name. By default all are accepted, with a warning at the start."
+        None, "The issuer (iss) that a token must name. A listener with OAUTHBEARER needs this setting."
     )
     sasl_oauthbearer_allow_unverified_issuer: bool = boolean(
-        False, "Do not warn that tokens of any issuer are accepted."
+        False, "Whether tokens of any issuer are accepted if sasl.oauthbearer.expected.issuer is not set."
     )
     sasl_oauthbearer_sub_claim_name: str = string("sub", "The part of the token that names the user.")
     sasl_oauthbearer_scope_claim_name: str = string("scope", "The part of the token that has its scope.")

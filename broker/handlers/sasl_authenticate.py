@@ -6,8 +6,8 @@ expires (KIP-368). On other connections the answer is ILLEGAL_SASL_STATE, and th
 Unlike Kafka:
 - SCRAM accepts a final nonce that repeats the client's part in front, as librdkafka before 2.6.1 sends it. Kafka 4
   refuses these clients.
-- OAUTHBEARER works without an expected audience or issuer, for tokens that name no audience. So an upgraded broker
-  still starts with its old settings, and a warning names the missing ones. Kafka 4.4 refuses to start without them.
+- OAUTHBEARER works without an expected audience, but only for tokens that name no audience. Kafka 4.4 refuses to start
+  without that setting.
 """
 
 from __future__ import annotations

@@ -23,6 +23,7 @@ from urllib.parse import quote_plus, urlencode, urlsplit
 
 from millstream.broker.blocking_http import FAILURES
 from millstream.broker.config import ConfigError
+from millstream.broker.config.listener_security import refuse_login_in
 from millstream.broker.security.identity_provider import advice_for, provider_client, retried
 from millstream.broker.security.login import LoginFailed
 
@@ -65,6 +66,7 @@ class TokenSource:
 
     def __init__(self, url: str, options: Mapping[str, str], clock_s: Callable[[], float] = time.monotonic) -> None:
         """Check the settings of the source. `options` are those of `login_options`. Raises ConfigError."""
+        refuse_login_in(URL, url)
         scheme = urlsplit(url).scheme
         if scheme not in ("https", "http", "file"):
             raise ConfigError(f"{URL} must begin with https:// or file://", key=URL)

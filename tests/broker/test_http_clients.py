@@ -114,6 +114,17 @@ def test_certificate_of_the_server_is_checked():
         assert RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=trusting).get("/subjects") == [1]
 
 
+def test_redirect_never_leaves_https():
+    authority = trustme.CA()
+    own, trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    authority.issue_cert("127.0.0.1").configure_cert(own)
+    authority.configure_trust(trusting)
+    client = HttpClient(timeout_s=TIMEOUT_S, tls=trusting, follows_redirects=True)
+    with serving() as plain, serving(redirect("/keys"), redirect(plain.url), tls=own) as server:
+        assert get(server.url, client=client) == (302, b"")
+        assert (len(server.requests), plain.requests) == (2, [])
+
+
 def test_authority_of_the_system_needs_no_key_usage(tmp_path, monkeypatch):
     """From Python 3.13 on, the default context refuses such an authority, which `openssl req` creates."""
     key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name.from_rfc4514_string("CN=company")

@@ -119,6 +119,7 @@ SECURED = {
     "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:SASL_SSL",
     "sasl.enabled.mechanisms": "OAUTHBEARER",
     "sasl.oauthbearer.jwks.endpoint.url": "file:///keys.json",
+    "sasl.oauthbearer.expected.issuer": "https://id",
 }
 
 

@@ -76,6 +76,7 @@ def test_nodes_of_a_cluster_cannot_use_tokens_for_each_other(setting: str, inste
         "controller.listener.names": "CONTROLLER",
         "sasl.enabled.mechanisms": "OAUTHBEARER",
         "sasl.oauthbearer.jwks.endpoint.url": "https://id/keys",
+        "sasl.oauthbearer.expected.issuer": "https://id",
         "sasl.oauthbearer.token.endpoint.url": "https://id/token",
         setting: "OAUTHBEARER",
     }
@@ -92,19 +93,25 @@ def test_settings_that_need_a_prefix_cause_a_warning() -> None:
     assert any("set listener.name.outside.ssl.client.auth" in warning for warning in warnings)
 
 
-def test_unverified_tokens_cause_warnings_that_name_the_settings() -> None:
-    """Kafka 4.4 does not start with these settings."""
+def test_tokens_need_an_issuer_or_the_choice_to_accept_all() -> None:
     settings = {"sasl.enabled.mechanisms": "OAUTHBEARER", "sasl.oauthbearer.jwks.endpoint.url": "https://id/keys"}
-    audience = {"sasl.oauthbearer.expected.audience": "kafka"}
-    issuer = {"sasl.oauthbearer.expected.issuer": "https://id"}
+    issuer = "sasl.oauthbearer.expected.issuer"
 
-    for missing, others in (audience, issuer), (issuer, audience):
-        [name] = missing
-        warnings = config(**settings, **others).warnings
-        assert warnings
-        assert all(name in warning for warning in warnings)
-    assert not config(**settings, **audience, **issuer).warnings
-    assert not config(**settings, **audience, **{"sasl.oauthbearer.allow.unverified.issuer": "true"}).warnings
+    for incomplete in ({}, {issuer: ""}, {f"listener.name.inside.{issuer}": "https://id"}):
+        with pytest.raises(ConfigError, match=f"every issuer.*: set {issuer}"):
+            config(**settings, **incomplete)
+    assert not config(**settings, **{issuer: "https://id"}).warnings
+    assert not config(**settings, **{"sasl.oauthbearer.allow.unverified.issuer": "true"}).warnings
+
+
+@pytest.mark.parametrize("key", ["sasl.oauthbearer.jwks.endpoint.url", "sasl.oauthbearer.token.endpoint.url"])
+def test_address_of_the_identity_provider_is_refused_when_it_has_a_login(key) -> None:
+    for login in ("alice:secret", "secret", "alice:se/cret"):
+        with pytest.raises(ConfigError, match="remove the login") as refusal:
+            config(**{key: f"https://{login}@id/keys"})
+        assert "cret" not in str(refusal.value)
+    for url in ("https://id:8443/keys/app@project", "https://[::1]/a@b", "file:///keys/a@b"):
+        config(**{key: url})
 
 
 def test_open_listeners_are_named_in_one_warning() -> None:

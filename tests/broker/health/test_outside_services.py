@@ -124,6 +124,7 @@ def jwks(site):
             "listeners": f"PLAINTEXT://{site.node.bootstrap},SASL_PLAINTEXT://127.0.0.1:0",
             "sasl.enabled.mechanisms": "OAUTHBEARER",
             "sasl.oauthbearer.jwks.endpoint.url": url,
+            "sasl.oauthbearer.expected.issuer": "https://id",
             "sasl.oauthbearer.jwks.endpoint.refresh.ms": "1000",
         }
     )

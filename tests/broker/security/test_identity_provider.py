@@ -134,6 +134,7 @@ def test_node_serves_clients_while_it_waits_for_its_first_keys(tmp_path):
             "listeners": f"PLAINTEXT://{plain},SASL_PLAINTEXT://{sasl}",
             "sasl.enabled.mechanisms": "SCRAM-SHA-256",
             "sasl.oauthbearer.jwks.endpoint.url": f"http://127.0.0.1:{provider.getsockname()[1]}",
+            "sasl.oauthbearer.expected.issuer": "https://id",
         }
         with BrokerProcess(tmp_path, settings):
             change = "listener.name.sasl_plaintext.sasl.enabled.mechanisms=OAUTHBEARER"

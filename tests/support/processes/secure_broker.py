@@ -49,6 +49,7 @@ class SecureBroker(BrokerProcess):
         keys.write_text(json.dumps({"keys": [ECAlgorithm.to_jwk(key.public_key(), as_dict=True) | {"kid": "one"}]}))
         settings = {
             "sasl.oauthbearer.jwks.endpoint.url": keys.as_uri(),
+            "sasl.oauthbearer.allow.unverified.issuer": "true",
             "listeners": ",".join(f"{name}://{address}" for name, address in self.addresses.items()),
             "listener.security.protocol.map": ",".join(
                 f"{name}:{'SSL' if name == 'MUTUAL' else name}" for name in names
