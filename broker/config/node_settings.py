@@ -257,10 +257,10 @@ class TelemetrySettings:
         ConfigType.PASSWORD,
         None,
         "Where to send the metrics of clients: the address of an OpenTelemetry collector that accepts OTLP over HTTP. "
-        "It may contain a login, as in http://alice:PASSWORD@HOST:4318. If it is not set, clients are not asked for "
-        "metrics.",
+        "It may contain credentials, as in http://alice:PASSWORD@HOST:4318. If it is not set, clients are not asked "
+        "for metrics.",
         item_pattern=r"https?://([^/?#\[\]]*@)?([^/?#@:\[\]\s]+|\[[\w:.%]+\])(:[0-9]*)?([/?][^@\s]*)?",
-        form="an address such as `http://127.0.0.1:4318`, with a percent-encoded login and path",
+        form="an address such as `http://127.0.0.1:4318`, with percent-encoded credentials and path",
     )
     telemetry_max_bytes: int = integer(
         1048576, "The maximum size of the metrics that a client sends at once.", minimum=1
