@@ -64,7 +64,7 @@ class GroupConsumer:
 
     With `joins`, it joins the group and reads the partitions that are assigned to it. Otherwise it reads all those of
     `subscribe`. `start_of` returns the start positions of partitions without a committed offset.
-    `commits` is Kafka's enable.auto.commit.
+    `may_commit` is asked before each commit.
     """
 
     def __init__(
@@ -77,14 +77,14 @@ class GroupConsumer:
         follow: bool,
         read_committed: bool,
         until_ms: int | None = None,
-        commits: bool = True,
+        may_commit: Callable[[], bool] = lambda: True,
     ) -> None:
         self._client = client
         self._group = group
         self._start_of = start_of
         self._follow = follow
         self._until_ms = until_ms
-        self._commits = commits
+        self._may_commit = may_commit
         self._membership = Membership(client, group) if joins else None
         self._committed: dict[TopicPartition, int] = {}
         self._next_commit_s = 0.0
@@ -168,7 +168,7 @@ class GroupConsumer:
 
     def _commit(self) -> None:
         moved = {one: at for one, at in self.progress.positions.items() if at != self._committed.get(one)}
-        if not moved or not self._commits:
+        if not moved or not self._may_commit():
             return
         if self._membership is None:
             commit_offsets(self._client, self._group, moved)

@@ -358,6 +358,16 @@ def _decode_base64(text: Any, name: str) -> bytes:
     return base64.b64decode(text, validate=True)
 
 
+def timestamp_of(line: bytes) -> int:
+    """The timestamp of a JSON line, without encoding its record. -1 if it has none, or is invalid."""
+    try:
+        fields = parse_json(line.removeprefix(codecs.BOM_UTF8).decode("utf-8", "surrogateescape"))
+        time_ms = _time(_from_kcat(fields) if _is_of_kcat(fields) else fields) if isinstance(fields, dict) else None
+    except (ValueError, InvalidRecord):
+        return -1
+    return -1 if time_ms is None else time_ms
+
+
 def _time(fields: dict[str, Any]) -> int | None:
     """The timestamp of a JSON line, in milliseconds.
 

@@ -40,7 +40,7 @@ _OF_GROUPS = ("group.id", "auto.offset.reset", "enable.auto.commit", "enable.aut
 # Like kcat, each command passes over the settings of the other, so that both can use one file.
 _LIBRDKAFKA_TUNING = ("debug", "log", "statistics.", "compression.level", "enable.partition.eof", "check.crcs")
 _UNUSED_BY_PRODUCERS = (*_LIBRDKAFKA_TUNING, *_OF_GROUPS, "group.", "isolation.level", "partition.assignment.")
-_UNUSED_BY_CONSUMERS = (*_LIBRDKAFKA_TUNING, *PRODUCER_OPTIONS, "enable.idempotence", "partitioner", "transaction")
+_UNUSED_BY_CONSUMERS = (*_LIBRDKAFKA_TUNING, *PRODUCER_OPTIONS, "enable.idempotence", "transaction")
 
 
 def consumer_options(arguments: Sequence[str]) -> list[str]:

@@ -222,6 +222,7 @@ OVERRULED: Mapping[str, Mapping[str, str]] = {
     "groups reset-offsets": {"--json": "--export"},
     "quorum describe": {"--json": "--status"},
     "consume": {"--format": "--json", "--key-separator": "--json"},
+    "produce": {"--partitioner": "--partition"},
     "health": {"--live": "--safe-to-stop"},
     "config example": {"--nodes": "--hosts"},
     "mirrors promote": {"--wait": "--dry-run"},

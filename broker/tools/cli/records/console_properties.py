@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 import typer
 
+from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.config.properties import read_properties_file
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import START_WAIT_SETTINGS
@@ -25,11 +26,13 @@ CONSUMER_OPTIONS = {
     "isolation.level": ("--isolation-level",),
     "auto.offset.reset": ("--from", "-o"),
 }
-PRODUCER_OPTIONS = {"acks": ("--acks",), "compression.type": ("--compression", "-z")}
+PRODUCER_OPTIONS = {"acks": ("--acks",), "compression.type": ("--compression", "-z"), "partitioner": ("--partitioner",)}
 STARTS = {"earliest": "beginning", "latest": "end"}
 STARTS |= {"smallest": "beginning", "beginning": "beginning", "largest": "end", "end": "end"}  # librdkafka's
-# Our producer has Java's partitioner, and is idempotent with acks=all.
-ALWAYS_SET = (("enable.idempotence", "true"), ("partitioner", "murmur2"), ("partitioner", "murmur2_random"))
+# librdkafka's names for our partitioners. The suffix _random concerns records without a key.
+_PARTITIONERS = {"murmur2": Partitioner.JAVA, "consistent": Partitioner.LIBRDKAFKA}
+# Our producer is idempotent with acks=all.
+ALWAYS_SET = (("enable.idempotence", "true"),)
 # Settings of Kafka's clients that do not change which records are written or read.
 TUNING = (
     "client.id", "linger.ms", "batch.", "buffer.", "max.", "min.", "fetch.", "request.", "retry.", "retries",
@@ -68,6 +71,8 @@ class Properties:
     def flag(self, name: str, *, default: bool = False) -> bool:
         value = self.text(name, str(default)).strip().lower()
         if value not in ("true", "false"):
+            if not current_tool():
+                raise typer.BadParameter(f"it must be true or false, not {value!r}", param_hint=name)
             say(f"Note: {name} is neither true nor false, so it counts as false.")
         return value == "true"
 
@@ -127,6 +132,9 @@ def producer_properties(words: list[str], typed: Sequence[str]) -> list[str]:
     properties = _take_properties(words, "reader")
     settings.move_to(words, "acks", lambda value: "all" if value == "-1" else value)
     settings.move_to(words, "compression.type", str.lower)
+    settings.move_to(words, "partitioner", lambda value: _PARTITIONERS.get(value.removesuffix("_random"), value))
+    if not settings.values.get("partitioner.class", "DefaultPartitioner").endswith("DefaultPartitioner"):
+        raise typer.BadParameter("it is not supported here: remove it from the file", param_hint="partitioner.class")
     return settings.other_arguments() + _reader_arguments(properties) + words
 
 

@@ -34,6 +34,7 @@ from millstream.broker.tools.cli.output import progress_bar, say, say_no_effect
 from millstream.broker.tools.cli.records.console_properties import KEEPS_OWN_STYLE, Properties
 from millstream.broker.tools.cli.records.consume_positions import BEGINNING, checked_start
 from millstream.broker.tools.cli.records.interrupts import Interrupts, ended_like_ctrl_c
+from millstream.broker.tools.cli.records.output_pipe import OutputPipe
 from millstream.broker.tools.cli.records.record_formats import (
     KAFKA_STYLE,
     KCAT_STYLE,
@@ -125,9 +126,13 @@ def consume_topic(
         ),
     ] = None,
     isolation_level: Annotated[
-        IsolationLevel,
-        typer.Option("--isolation-level", help="read_committed omits records of open and aborted transactions."),
-    ] = IsolationLevel.READ_UNCOMMITTED,
+        IsolationLevel | None,
+        typer.Option(
+            "--isolation-level",
+            help="read_uncommitted also prints the records of open and aborted transactions. Default: read_committed, "
+            "except as kafka-console-consumer.",
+        ),
+    ] = None,
     shows_null: Annotated[bool, typer.Option("-Z", hidden=True, help="Print NULL for nothing, as kcat does.")] = False,
     console_properties: ConsoleProperties = None,
     schema_registry: SchemaRegistry = None,
@@ -189,7 +194,7 @@ def consume_topic(
     )
     line_end = b"" if isinstance(kind, Template) else properties.data("line.separator", "\n")
     printer = _Printer(line_of, line_end, 0 if properties.text("max.messages") else max_messages, timeout_ms, search)
-    read_committed = isolation_level is IsolationLevel.READ_COMMITTED
+    read_committed = isolation_level is IsolationLevel.READ_COMMITTED if isolation_level else not current_tool()
     _read(client, Wanted(topic, regex, partition, start, group, read_committed, follow, until_ms), properties, printer)
 
 
@@ -197,7 +202,11 @@ def _read(client: Client, wanted: Wanted, properties: Properties, printer: _Prin
     waits = current_tool() is not None and wanted.follow
     creates_topic = waits and properties.flag("allow.auto.create.topics", default=True)
     # With -e or --until, kafka-console-consumer always commits: a script may rely on that to read each record once.
-    subscription = Subscription(client, wanted, Properties({}) if current_tool() and not waits else properties)
+    used = Properties({}) if current_tool() and not waits else properties
+    pipe = OutputPipe()
+    if current_tool():
+        pipe.accept_all()  # Kafka's tool commits all that it has printed
+    subscription = Subscription(client, wanted, used, pipe.may_commit)
     properties.report_unused()
     topics = [wanted.topic]
     if wanted.is_pattern and not waits:
@@ -207,11 +216,15 @@ def _read(client: Client, wanted: Wanted, properties: Properties, printer: _Prin
     topic, group = topics[0] if len(topics) == 1 else wanted.topic, wanted.group
     with (
         needing(client, "READ", topic, ["--consumer", "--topic", topic, *(["--group", group] if group else [])]),
-        _ended_well(client, subscription.member, follow=wanted.follow),
+        _ended_well(client, subscription.member, pipe, follow=wanted.follow),
         ended_like_ctrl_c() if waits else nullcontext(),
     ):
         batches = subscription.batches(creates_topic=creates_topic) if waits else subscription.existing_batches(topics)
         printer.print_all(batches, subscription.progress)
+        if printer.has_reached_limit:
+            pipe.accept_all()
+        elif printer.count and subscription.member is not None:
+            pipe.wait_for_close()
     if waits:
         say(f"Processed a total of {printer.count} messages")
 
@@ -257,11 +270,12 @@ def _hinting_at_registry() -> Decode:
 
 
 @contextmanager
-def _ended_well(client: Client, member: GroupConsumer | None, *, follow: bool) -> Iterator[None]:
-    """Commit and leave the group at the end, also after Ctrl-C or when the output pipe is closed."""
+def _ended_well(client: Client, member: GroupConsumer | None, pipe: OutputPipe, *, follow: bool) -> Iterator[None]:
+    """Close the member of a group at the end, also after Ctrl-C or when the output pipe is closed."""
     try:
         yield
     except BrokenPipeError:
+        pipe.wait_for_close()
         # The reader of our output has closed the pipe, as `head` does. Without this, Python reports another error when
         # it flushes stdout at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
@@ -292,6 +306,10 @@ class _Printer:
         self._timeout_ms = timeout_ms
         self._interrupts = Interrupts()
         self.count = 0
+
+    @property
+    def has_reached_limit(self) -> bool:
+        return self.count == self._limit
 
     def handle_signals(self) -> None:
         """For a group: SIGTERM, which service managers send, also commits what was printed."""

@@ -7,7 +7,7 @@ from collections import deque
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
-from millstream.broker.client.errors import InvalidArgument
+from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.client.offsets import end_offsets, first_offsets, offsets_at, within_range
 from millstream.broker.tools.cli.options import parse_time_ms
 from millstream.broker.tools.cli.output import counted, say
@@ -32,6 +32,16 @@ def checked_start(text: str) -> str:
     return start
 
 
+def check_offset(client: Client, partitions: list[TopicPartition], start: str) -> None:
+    """Raises ClientError if `start` is an offset beyond all ends. Reading would then begin with earlier records."""
+    if _NUMBER.fullmatch(start) and int(start) > 0:
+        end = max(end_offsets(client, partitions).values(), default=0)
+        if int(start) > end:
+            raise ClientError(
+                f"no partition has the offset {start}: the highest end is {end}. A time has an @ in front"
+            )
+
+
 def start_positions(
     client: Client, partitions: list[TopicPartition], start: str, *, read_committed: bool, ends: Offsets | None = None
 ) -> Offsets:
@@ -41,15 +51,13 @@ def start_positions(
     if start == BEGINNING:
         return first_offsets(client, partitions)
     if start == END:
-        return end_offsets(client, partitions)
+        return end_offsets(client, partitions, read_committed=read_committed)
     if not _NUMBER.fullmatch(start):
         return offsets_at(client, partitions, _time_ms(start))
     number = abs(int(start))
     if start.startswith("-"):
         ends = ends or end_offsets(client, partitions, read_committed=read_committed)
         return _last_records(client, ends, number, read_committed=read_committed)
-    if number > max(end_offsets(client, partitions).values(), default=0):
-        say(f"No partition has the offset {number}, so reading starts at the end. A time has an @ in front.")
     return within_range(client, dict.fromkeys(partitions, number))
 
 

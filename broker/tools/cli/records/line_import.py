@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.line_files import Chunk
+from millstream.broker.client.line_files import Chunk, InvalidLine
 from millstream.broker.client.producer import InvalidRecord, Producer, RecordsRefused
 from millstream.broker.extensions.schemas.values.record_lines import LineParser
 from millstream.broker.tools.cli.output import counted, say
@@ -34,6 +34,15 @@ class LineImport:
     def line_number(self) -> int:
         return self._line
 
+    def check(self, chunks: Iterable[Chunk]) -> None:
+        """Read a file without writing it, so that what refuses the file as a whole does so before the first record."""
+        try:
+            with suppress(InvalidRecord):  # `write` stops at this line, and says how to continue
+                for _ in chunks:
+                    pass
+        except InvalidLine as error:
+            raise self._stopped(error.number, error) from None
+
     def write(self, chunks: Iterable[Chunk], advance: Callable[[int], None]) -> None:
         """Write the lines of each chunk when it arrives. `advance` gets the size of each chunk.
 
@@ -50,7 +59,9 @@ class LineImport:
                     self._producer.flush()
                     advance(size)
         except InvalidRecord as error:
-            raise ClientError(f"line {self._line + 1}: {error}.{self._how_to_continue(self._line)}") from None
+            raise self._stopped(self._line + 1, error) from None
+        except InvalidLine as error:
+            raise self._stopped(error.number, error) from None
         except RecordsRefused as error:
             raise self._refused(error) from None
 
@@ -71,6 +82,9 @@ class LineImport:
             self._line -= 1
             self._producer.flush()
             raise
+
+    def _stopped(self, number: int, error: ClientError) -> ClientError:
+        return ClientError(f"line {number}: {error}.{self._how_to_continue(self._line)}")
 
     def _refused(self, error: RecordsRefused) -> ClientError:
         """Returns the error that names the refused lines. All other lines up to the current one were written."""
@@ -93,7 +107,7 @@ class LineImport:
         """If the broker cannot be reached, or the user presses Ctrl-C, tell the user which lines were written."""
         try:
             yield
-        except (InvalidRecord, RecordsRefused):
+        except (InvalidLine, InvalidRecord, RecordsRefused):
             raise
         except BaseException:
             unknown = self._producer.unacknowledged()

@@ -5,7 +5,8 @@ from __future__ import annotations
 import errno
 import os
 import time
-from dataclasses import dataclass
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
 from typing import Annotated
@@ -15,9 +16,12 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.client.line_files import LineChecks, LineLimit, read_lines
+from millstream.broker.client.line_files import Chunk, LineChecks, LineLimit, read_lines
+from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
 from millstream.broker.client.producer import Producer
+from millstream.broker.client.retention import RetentionCheck
 from millstream.broker.extensions.schemas.values.record_lines import NO_SCHEMAS, Encoders, InputFormat
+from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import (
     ConsoleProperties,
     Json,
@@ -30,7 +34,14 @@ from millstream.broker.tools.cli.options import (
 from millstream.broker.tools.cli.output import counted, progress_bar, say_no_effect, show_result, warn
 from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.broker.tools.cli.records.line_import import LineImport
-from millstream.broker.tools.cli.records.produce_input import ConsoleReader, input_parser, whole_files
+from millstream.broker.tools.cli.records.produce_input import (
+    ConsoleReader,
+    input_parser,
+    whole_files,
+    with_partitioner,
+    with_same_partitions,
+    within_retention,
+)
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.produce import ACKS_ALL
@@ -126,6 +137,13 @@ def produce(
     partition: Annotated[
         int | None, typer.Option("--partition", "-p", min=0, help="Write all records to this partition.")
     ] = None,
+    partitioner: Annotated[
+        Partitioner | None,
+        typer.Option(
+            "--partitioner",
+            help="Place keys as this client does by default: java with murmur2, or librdkafka with CRC32.",
+        ),
+    ] = None,
     acks: Annotated[
         Acks,
         typer.Option(
@@ -148,6 +166,9 @@ def produce(
         bool,
         typer.Option("--as-written", help="Take each line as a record: also a blank one, or a part of JSON or CSV."),
     ] = False,
+    accept_loss: Annotated[
+        bool, typer.Option("--accept-loss", help="Also write records that are so old that retention deletes them.")
+    ] = False,
     like_kcat: Annotated[bool, typer.Option("-P", hidden=True, help="Read the input as kcat does.")] = False,
     console_properties: ConsoleProperties = None,
     *,
@@ -157,9 +178,10 @@ def produce(
     """Produce one record for each line of standard input or of a file.
 
     Records are sent as soon as their lines are read. A key goes to the same partition as with Kafka's Java client.
+    If the keys in the topic show that this is the wrong partition, the command asks for --partitioner or --partition.
 
     With --format json, records keep their key, value, headers and timestamp. They also keep their partition, unless it
-    is missing in the line or --partition is given.
+    is missing in the line, or --partition or --partitioner chooses it.
 
     With --schema-registry, values are JSON, and are written with their schema in Avro, JSON or Protobuf.
 
@@ -169,7 +191,7 @@ def produce(
       millstream produce users --key-separator : --file users.txt --compression zstd
       echo '{"id": 7}' | millstream produce orders --schema-registry http://127.0.0.1:8081
       millstream produce orders -H source=import --acks 1 --json < orders.ndjson
-      millstream consume orders --json --isolation-level read_committed | millstream produce copy --format json
+      millstream consume orders --json | millstream produce copy --format json
 
     These options of kafka-console-producer work too: --topic, --property parse.key=true, --property key.separator=:
     """
@@ -198,7 +220,7 @@ def produce(
             )
         parse = ConsoleReader(Properties(dict(parse_pairs(console_properties, option="--reader-property"))))
     keeps_blank = tombstones or (encoders.value is not None and encoders.value.is_for_text)
-    checks = LineChecks(
+    checks: LineChecks | None = LineChecks(
         "add --as-written",
         warn,
         keeps_blank,
@@ -206,6 +228,7 @@ def produce(
         joins_json=not like_kcat,
         needs_objects=format is InputFormat.JSON,
     )
+    checks = None if as_written else checks
     started_s = time.monotonic()
     with needing(client, "WRITE", topic, ["--producer", "--topic", topic]):
         _require_topic(client, topic)
@@ -215,18 +238,24 @@ def produce(
             acks=ACKS_ALL if acks is Acks.ALL else int(acks.value),
             compression=Compression[compression.name],
             partition=partition,
-            warn=warn,
+            partitioner=partitioner or Partitioner.JAVA,
         )
+        if partition is None and not current_tool():
+            parse = with_partitioner(parse, partitioner, PartitionerCheck(client, topic), tombstones=tombstones)
+            if format is InputFormat.JSON and partitioner is None and not as_written:
+                parse = with_same_partitions(parse, client, topic)
         lines: LineImport = LineImport(producer, parse, headers=headers, skip=skip_lines)
-        size = os.path.getsize(file) if file else None
-        with progress_bar("Producing", total=size) as advance:
-            limit = partial(_line_limit, client, topic, compression)
-            chunks = (
-                whole_files(value_file, limit())
-                if value_file
-                else read_lines(file, None if as_written else checks, limit)
-            )
-            lines.write(chunks, advance)
+        limit = partial(_line_limit, client, topic, compression)
+        retention = RetentionCheck(client, topic) if format is InputFormat.JSON and not accept_loss else None
+
+        def read(checks: LineChecks | None) -> Iterator[Chunk]:
+            chunks = whole_files(value_file, limit()) if value_file else read_lines(file, checks, limit)
+            return chunks if retention is None else within_retention(chunks, retention, skip_lines)
+
+        if file is not None and os.path.isfile(file):
+            lines.check(read(checks and replace(checks, warn=lambda sentence: None)))
+        with progress_bar("Producing", total=os.path.getsize(file) if file else None) as advance:
+            lines.write(read(checks), advance)
         is_confirmed = producer.confirm()
     if not is_confirmed:
         warn("a broker has not answered in time, so the last records may not be written yet. --timeout waits longer")

@@ -1,25 +1,34 @@
-"""What `millstream produce` adds to the shared reader: kcat's rules, Kafka's headers and nulls, and whole files."""
+"""What `millstream produce` adds to the shared reader: other tools' rules, checks of the topic, and whole files."""
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache, partial
 
 import typer
 
-from millstream.broker.client.line_files import LINE_BYTES_MAX, Chunk, LineLimit
+from millstream.broker.client.client import Client
+from millstream.broker.client.line_files import LINE_BYTES_MAX, Chunk, InvalidLine, LineLimit
+from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
 from millstream.broker.client.producer import InvalidRecord
+from millstream.broker.client.retention import RetentionCheck
 from millstream.broker.extensions.schemas.values.record_lines import (
     Encoders,
     InputFormat,
     InputRecord,
     LineParser,
+    is_exported,
     line_parser,
     separator_forms,
+    timestamp_of,
 )
+from millstream.broker.tools.cli.output import counted
 from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.protocol.records import Header
+
+_TIMESTAMP = re.compile(rb'"t(?:imestamp|s)"\s*:\s*(\d{1,20})')
 
 
 def input_parser(
@@ -91,6 +100,64 @@ class ConsoleReader:
 
     def _or_null(self, data: bytes | None) -> bytes | None:
         return None if data == self._null else data
+
+
+def with_partitioner(
+    parse: LineParser, chosen: Partitioner | None, check: PartitionerCheck, *, tombstones: bool
+) -> LineParser:
+    """A `chosen` partitioner overrules the partitions of lines with a key. Without one, `check` can refuse a key."""
+
+    def parse_line(line: bytes) -> InputRecord | None:
+        record = parse(line)
+        if record is None or record.key is None:
+            return record
+        if record.partition is not None:
+            return record if chosen is None else record._replace(partition=None)
+        if chosen is None and (reason := check.refusal(is_tombstone=tombstones or record.value is None)):
+            raise InvalidRecord(f"{reason}. Add --partitioner librdkafka, --partitioner java, or --partition NUMBER")
+        return record
+
+    return parse_line
+
+
+def with_same_partitions(parse: LineParser, client: Client, topic: str) -> LineParser:
+    """Refuse exported keys if their topic is in this cluster, and has another number of partitions than `topic`."""
+    is_checked = False
+
+    def parse_line(line: bytes) -> InputRecord | None:
+        nonlocal is_checked
+        record = parse(line)
+        if not is_checked and record is not None and record.key is not None and record.partition is not None:
+            is_checked = True
+            if is_exported(line):
+                _compare_partitions(client, str(json.loads(line.decode(errors="replace"))["topic"]), topic)
+        return record
+
+    return parse_line
+
+
+def _compare_partitions(client: Client, source: str, target: str) -> None:
+    # A topic that is missing, or that the user may not describe, has no partitions in the response.
+    [found] = client.retry(lambda: client.metadata([source])).topics
+    if found.partitions and len(found.partitions) != (count := len(client.partitions(target))):
+        raise InvalidRecord(
+            f"{source} has {counted(len(found.partitions), 'partition')}, and {target} has {count}, so producers would "
+            "write the keys to other partitions. To place them again, add --partitioner java or --partitioner "
+            "librdkafka. To keep the partition numbers, add --as-written"
+        )
+
+
+def within_retention(chunks: Iterator[Chunk], retention: RetentionCheck, skip: int) -> Iterator[Chunk]:
+    """Pass on chunks of JSON lines. Raises InvalidLine instead of a chunk that has a record which is too old."""
+    count = 0
+    for lines, size in chunks:
+        # Parsing every line twice would halve the rate, so only suspicious chunks are parsed here.
+        if any(map(retention.refusal, map(int, set(_TIMESTAMP.findall(b"\n".join(filter(None, lines))))))):
+            for number, line in enumerate(lines, count + 1):
+                if line and number > skip and (reason := retention.refusal(timestamp_of(line))):
+                    raise InvalidLine(number, f"{reason}. To write it nevertheless, add --accept-loss")
+        count += len(lines)
+        yield lines, size
 
 
 def whole_files(files: Sequence[str], limit: LineLimit) -> Iterator[Chunk]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from millstream.broker.client.client import Client
@@ -15,7 +15,13 @@ from millstream.broker.patterns import name_matcher
 from millstream.broker.platform.real_time import monotonic_s
 from millstream.broker.tools.cli.output import say, say_no_effect
 from millstream.broker.tools.cli.records.console_properties import Properties
-from millstream.broker.tools.cli.records.consume_positions import BEGINNING, Offsets, say_if_held_back, start_positions
+from millstream.broker.tools.cli.records.consume_positions import (
+    BEGINNING,
+    Offsets,
+    check_offset,
+    say_if_held_back,
+    start_positions,
+)
 from millstream.broker.tools.cli.topics.patterns import pattern_of
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
@@ -41,7 +47,7 @@ class Wanted:
 class Subscription:
     """Reads until `progress` is at its end or has timed out. The caller closes `member`."""
 
-    def __init__(self, client: Client, wanted: Wanted, properties: Properties) -> None:
+    def __init__(self, client: Client, wanted: Wanted, properties: Properties, may_commit: Callable[[], bool]) -> None:
         self._client = client
         self._wanted = wanted
         self._matches = name_matcher(pattern_of(wanted.topic)) if wanted.is_pattern else None
@@ -56,10 +62,10 @@ class Subscription:
         self._next_check_s = 0.0
         self._last_reason = ""
         commits = properties.flag("enable.auto.commit", default=True)
-        self.member = None if wanted.group is None else self._new_member(wanted.group, commits=commits)
+        self.member = None if wanted.group is None else self._new_member(wanted.group, lambda: commits and may_commit())
         self.progress = self.member.progress if self.member else Progress({}, read_committed=wanted.read_committed)
 
-    def _new_member(self, group: str, *, commits: bool) -> GroupConsumer:
+    def _new_member(self, group: str, may_commit: Callable[[], bool]) -> GroupConsumer:
         return GroupConsumer(
             self._client,
             group,
@@ -68,7 +74,7 @@ class Subscription:
             follow=self._wanted.follow,
             until_ms=self._wanted.until_ms,
             read_committed=self._wanted.read_committed,
-            commits=commits,
+            may_commit=may_commit,
         )
 
     def existing_batches(self, topics: Sequence[str]) -> Batches:
@@ -77,6 +83,7 @@ class Subscription:
         partitions = [
             (name, each) for name in topics for each in dict.fromkeys(wanted.numbers or client.partitions(name))
         ]
+        check_offset(client, partitions, wanted.start)
         if self.member is None and not wanted.follow:
             # Get the end offsets before the start offsets. Otherwise, records that arrive in between would be printed
             # in addition to the last N.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import time
 import uuid
 
@@ -40,29 +39,6 @@ def days_ago(days):
 
 def write(bootstrap, topic, value, count, age_days=0):
     deliver(producer(bootstrap), topic, [{"value": value, "timestamp": days_ago(age_days)}] * count)
-
-
-@pytest.mark.parametrize(
-    ("settings", "age_days", "warnings"),
-    [
-        ({}, 8, 1),
-        ({"cleanup.policy": "compact,delete", "retention.ms": "3600000"}, 1, 1),
-        ({}, 6, 0),
-        ({"retention.ms": "-1"}, 8, 0),
-        ({"cleanup.policy": "compact"}, 8, 0),
-        ({"message.timestamp.type": "LogAppendTime"}, 8, 0),
-    ],
-)
-def test_produce_warns_once_of_records_that_retention_deletes(
-    east, topic, tmp_path, capfd, settings, age_days, warnings
-):
-    create_topic(east, topic, configs=settings)
-    lines = [json.dumps({"key": "k", "value": "v", "timestamp": days_ago(days)}) for days in (0, age_days, age_days)]
-    (tmp_path / "lines").write_text("\n".join(lines))
-
-    assert not run(["produce", topic, "--format", "json", "--file", str(tmp_path / "lines"), "-b", east])
-
-    assert capfd.readouterr().err.count(WARNING) == warnings
 
 
 @pytest.mark.exhaustive

@@ -12,7 +12,7 @@ from millstream.broker.tools.cli.options import connected
 
 pytestmark = pytest.mark.slow
 
-COMMITTED = ["--isolation-level", "read_committed"]
+UNCOMMITTED = ["--isolation-level", "read_uncommitted"]
 
 
 @pytest.fixture(scope="module")
@@ -43,14 +43,14 @@ def consumed(cluster, capfd, *arguments):
     ("options", "values"),
     [
         (["--from", "-0"], ""),
-        (["--from", "-1"], "9"),
-        (["--from", "-5"], "56789"),
-        (["--from", "-11"], "0123456789"),
-        (["--from", "-" + "9" * 30], "0123456789"),
-        (["--from", "-1", *COMMITTED], "5"),
-        (["--from", "-4", *COMMITTED], "2345"),
-        (["--from", "-2", *COMMITTED, "--follow", "--max-messages", "2"], "45"),
-        (["--from", "-2", *COMMITTED, "--group", "readers"], "45"),
+        (["--from", "-1", *UNCOMMITTED], "9"),
+        (["--from", "-5", *UNCOMMITTED], "56789"),
+        (["--from", "-11", *UNCOMMITTED], "0123456789"),
+        (["--from", "-" + "9" * 30, *UNCOMMITTED], "0123456789"),
+        (["--from", "-1"], "5"),
+        (["--from", "-4"], "2345"),
+        (["--from", "-2", "--follow", "--max-messages", "2"], "45"),
+        (["--from", "-2", "--group", "readers"], "45"),
     ],
     ids=str,
 )

@@ -233,7 +233,7 @@ def subscribe(request, broker, topic, monkeypatch):
     group = None if request.param == "alone" else topic
     with connected(broker.bootstrap) as own:
         yield lambda name, start: Subscription(
-            own, Wanted(name, "*" in name, None, start, group, False), Properties({})
+            own, Wanted(name, "*" in name, None, start, group, False), Properties({}), lambda: True
         )
 
 

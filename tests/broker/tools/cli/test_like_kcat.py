@@ -90,6 +90,7 @@ def test_end_time_inside_a_batch_leaves_the_rest_to_the_group(broker, topic, tmp
     monkeypatch.setattr("signal.signal", lambda *_: None)
     lines = [json.dumps({"key": "k", "value": str(n), "timestamp": 1_700_000_000_000 + n}) + "\n" for n in range(3)]
     (tmp_path / "lines").write_text("".join(lines))
+    assert run(["topics", "create", topic, "--config", "retention.ms=-1"]) == 0
     assert run(["produce", topic, "--format", "json", "--file", f"{tmp_path}/lines"]) == 0
 
     def printed(*arguments):

@@ -87,8 +87,8 @@ def test_abort_ends_the_transaction_that_starts_at_the_offset(millstream: Run, p
 def test_consume_omits_aborted_and_open_transactions_when_reading_committed(
     millstream: Run, producer: Producer, topic: str, group: str
 ) -> None:
-    assert millstream(f"consume {topic}") == "committed\naborted\nopen\n"
-    command = f"consume {topic} --isolation-level read_committed" + group.format(topic=topic)
+    assert millstream(f"consume {topic} --isolation-level read_uncommitted") == "committed\naborted\nopen\n"
+    command = f"consume {topic}" + group.format(topic=topic)
     assert millstream(command) == "committed\n"
 
 
@@ -100,7 +100,7 @@ def test_find_hanging_mentions_transactions_that_are_only_open(broker, producer,
 
 @pytest.mark.parametrize("option", [["--group", "behind-a-transaction"], ["--timeout-ms", "1"]])
 def test_consume_reports_an_open_transaction_in_a_group_and_while_it_waits(broker, producer, topic, capfd, option):
-    assert run(["consume", topic, "--isolation-level", "read_committed", *option, "-b", broker.bootstrap]) == 0
+    assert run(["consume", topic, *option, "-b", broker.bootstrap]) == 0
 
     assert "hides the last records of 1 partition" in capfd.readouterr().err
 
@@ -109,7 +109,7 @@ def test_consume_reports_that_an_open_transaction_hides_records(
     broker: BrokerProcess, producer: Producer, topic: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """Otherwise, a copy of the topic would seem to be complete."""
-    command = ["consume", topic, "--isolation-level", "read_committed", "-b", broker.bootstrap]
+    command = ["consume", topic, "-b", broker.bootstrap]
     run(command)
     assert "hides the last records of 1 partition" in capfd.readouterr().err
 

@@ -1,0 +1,222 @@
+"""Without options, `consume` and `produce` revive, misplace, expire and skip no record."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+from support.thread_node import NOW_MS, ThreadNode
+
+from millstream.broker.client.line_files import CHUNK_BYTES
+from millstream.broker.client.offsets import committed_offsets, end_offsets
+from millstream.broker.tools.cli.app import run
+
+DAY_MS = 24 * 3600 * 1000
+# With three partitions, the key c7 belongs into these.
+OF_JAVA, OF_LIBRDKAFKA = 2, 0
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with ThreadNode(tmp_path_factory.mktemp("node"), {"group.initial.rebalance.delay.ms": "0"}) as running:
+        yield running
+
+
+@pytest.fixture
+def command(node, topic, tmp_path, capfd, monkeypatch):
+    """Runs a command line, in which T is the topic, and F a file with `lines`. Standard input has them too."""
+
+    def call(line, lines="", code=0):
+        (file := tmp_path / "lines.txt").write_text(lines)
+        words = [{"T": topic, "F": str(file)}.get(word, word) for word in line.split()]
+        capfd.readouterr()
+        with file.open() as stdin:
+            monkeypatch.setattr("sys.stdin", stdin)
+            exit_code = run([*words, "-b", node.bootstrap])
+        output = capfd.readouterr()
+        assert exit_code == code, output.err
+        return output
+
+    return call
+
+
+def counts(node, topic):
+    return list(end_offsets(node.client, [(topic, each) for each in node.client.partitions(topic)]).values())
+
+
+# --- transactions ---
+
+
+@pytest.mark.parametrize(
+    ("line", "values"),
+    [
+        ("consume T", "AC"),
+        ("consume T --from -2", "AC"),
+        ("consume T --group T", "AC"),
+        ("-C -t T", "AC"),
+        ("consume T --isolation-level read_uncommitted", "ABC"),
+        ("-C -t T -X isolation.level=read_uncommitted", "ABC"),
+        ("kafka-console-consumer --topic T --from-beginning --max-messages 2", "AB"),
+    ],
+)
+def test_aborted_records_are_printed_only_on_request_or_under_kafkas_name(node, command, topic, line, values):
+    node.create(topic, "A")
+    node.begin(topic, "B")
+    node.abort(topic)
+    node.write(topic, "C")
+
+    output = command(line)
+
+    assert output.out.split() == list(values)
+    assert "open transaction" not in output.err
+
+
+def test_open_transaction_is_reported_and_a_new_group_does_not_skip_it(node, command, topic):
+    node.create(topic, "A")
+    producer = node.begin(topic, "B")
+
+    output = command("consume T")
+    command("consume T --from end --group T")
+    node.commit(topic, producer)
+
+    assert (output.out, "open transaction hides" in output.err) == ("A\n", True)
+    assert command("consume T --group T").out == "B\n"
+
+
+def test_offset_beyond_all_ends_is_refused(node, command, topic):
+    node.create(topic, "AB")
+
+    assert "the highest end is 2" in command("consume T --from 3 --group T", code=1).err
+    assert not committed_offsets(node.client, topic)
+    assert command("consume T --from 2").out == ""
+
+
+def test_misspelled_property_is_refused(command):
+    assert "true or false" in command("consume T --group T --command-property enable.auto.commit=ture", code=2).err
+
+
+# --- a reader that ends early ---
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("count", "rest", "committed"),
+    [(5, "| head -n 1", 0), (50_000, "| head -n 1", 0), (5, "| cat", 5), (5, "--max-messages 2 | head -n 2", 2)],
+)
+def test_group_commits_no_record_that_the_reader_has_discarded(node, command, topic, count, rest, committed):
+    command("produce T", "0123456789\n" * count)
+
+    line = f"{sys.executable} -m millstream consume {topic} --group {topic} -b {node.bootstrap} {rest}"
+    done = subprocess.run(line, shell=True, capture_output=True, text=True, check=True)
+
+    assert committed_offsets(node.client, topic).get((topic, 0), 0) == committed
+    assert ("not committed" in done.stderr) == (not committed)
+
+
+# --- partitioners ---
+
+
+@pytest.fixture
+def of_librdkafka(node, command, topic):
+    node.create(topic, partitions=3)
+    command("produce T -K: --partitioner librdkafka", "c7:first\n")
+    assert counts(node, topic).index(1) == OF_LIBRDKAFKA
+
+
+@pytest.mark.usefixtures("of_librdkafka")
+@pytest.mark.parametrize(
+    ("line", "lines"),
+    [
+        ("produce T -K: --tombstones", "c7:\n"),
+        ("produce T --key c7", "second\n"),
+        ("produce T --format json", '{"key": "c7", "value": null}\n'),
+        ("-P -t T -K: -Z", "c7:\n"),
+    ],
+)
+def test_key_is_refused_when_the_topic_has_another_partitioner(node, command, topic, line, lines):
+    assert "--partitioner librdkafka" in command(line, lines, code=1).err
+    assert sum(counts(node, topic)) == 1
+
+
+@pytest.mark.usefixtures("of_librdkafka")
+@pytest.mark.parametrize(
+    ("line", "lines", "partition"),
+    [
+        ("produce T -K: --tombstones --partitioner librdkafka", "c7:\n", OF_LIBRDKAFKA),
+        ("-P -t T -K: -X partitioner=consistent_random", "c7:a\n", OF_LIBRDKAFKA),
+        ("produce T -F json --partitioner librdkafka", '{"key": "c7", "value": "a", "partition": 9}', OF_LIBRDKAFKA),
+        ("produce T -K: --partitioner java", "c7:a\n", OF_JAVA),
+        ("kafka-console-producer --topic T --property parse.key=true", "c7\ta\n", OF_JAVA),
+        ("produce T -K: --partition 1", "c7:a\n", 1),
+        ("produce T -F json", '{"key": "c7", "value": "a", "partition": 1}', 1),
+        ("produce T", "no key\n", 0),
+    ],
+)
+def test_record_is_written_when_its_partition_is_no_guess(node, command, topic, line, lines, partition):
+    command(line, lines)
+
+    assert counts(node, topic) == [(each == OF_LIBRDKAFKA) + (each == partition) for each in range(3)]
+
+
+@pytest.mark.parametrize(
+    ("partitions", "options", "found"),
+    [(3, "", [0, 0, 0]), (3, "--partitioner java", [0, 0, 1]), (3, "--as-written", [1, 0, 0]), (1, "", [1])],
+)
+def test_copy_into_other_partitions_needs_a_choice(node, command, topic, partitions, options, found):
+    command("produce T -K:", "c7:a\n")
+    node.create(copy := f"{topic}-copy", partitions=partitions)
+
+    command(f"produce {copy} --format json {options}", command("consume T --json").out, code=int(not any(found)))
+
+    assert counts(node, copy) == found
+
+
+def test_partitioner_class_in_the_file_of_kafkas_tool_is_refused(command):
+    line = "kafka-console-producer --topic T --producer.config F"
+
+    assert "partitioner.class" in command(line, "partitioner.class=shop.ByRegion\n", code=1).err
+    command(line, "partitioner.class=org.apache.kafka.clients.producer.internals.DefaultPartitioner\n")
+
+
+# --- retention ---
+
+
+def aged(days, field="timestamp", name="value"):
+    return json.dumps({name: "a", field: NOW_MS - days * DAY_MS}) + "\n"
+
+
+@pytest.mark.parametrize(
+    ("options", "lines"),
+    [
+        ("", aged(0) + aged(8)),
+        ("", aged(8, "ts", "payload")),
+        ("", '{"value": "a", "timestamp": 1.5e12}\n'),
+        ("--file F", aged(0) * (CHUNK_BYTES // 20) + aged(8)),
+    ],
+    ids=["input", "kcat", "float", "end of a large file"],
+)
+def test_nothing_is_written_when_retention_would_delete_a_record(node, command, topic, options, lines):
+    said = command(f"produce T --format json {options}", lines, code=1).err
+
+    assert f"line {lines.count(chr(10))}: the timestamp is older than retention.ms" in said
+    assert counts(node, topic) == [0]
+
+
+@pytest.mark.parametrize(
+    ("configs", "options", "lines"),
+    [
+        ({}, "", aged(6)),
+        ({}, "", json.dumps({"value": aged(8)})),
+        ({}, "--accept-loss", aged(8)),
+        ({}, "--skip-lines 1", aged(8) + aged(0)),
+        ({"retention.ms": "-1"}, "", aged(8)),
+    ],
+)
+def test_record_is_written_when_retention_keeps_it_or_its_loss_is_accepted(
+    node, command, topic, configs, options, lines
+):
+    node.create(topic, configs=configs)
+
+    command(f"produce T --format json --file F {options}", lines)
+
+    assert counts(node, topic) == [1]
