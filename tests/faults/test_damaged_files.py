@@ -20,8 +20,7 @@ from support.faults.wire import Wire, produce_request
 from support.log.batches import batch, records_of
 from support.processes.broker_process import BrokerProcess
 
-from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.records import iterate_batches, verify_crc
+from millstream.protocol.errors import ErrorCode
 
 StartBroker = Callable[..., BrokerProcess]
 
@@ -194,9 +193,7 @@ def test_large_append_that_was_damaged_after_its_sync_is_kept_but_not_sent(start
     assert segment.read_bytes() == damaged
 
 
-def test_consumer_detects_flipped_bytes_in_a_sealed_segment_by_the_checksum(damage: Damage) -> None:
-    """The broker does not verify sealed segments when it starts or sends records. Until a check has found the damage,
-    consumers notice it by the checksum."""
+def test_flipped_bytes_in_a_sealed_segment_are_not_served(damage: Damage) -> None:
     damaged = damage("checkpointed")
     flip(segments(damaged)[0], 50_000)
 
@@ -204,15 +201,8 @@ def test_consumer_detects_flipped_bytes_in_a_sealed_segment_by_the_checksum(dama
 
     with Wire(broker.bootstrap) as wire:
         assert read(wire, "bystander") == BYSTANDER
-        data = wire.fetch("t").records
-        broken = []
-        for position, header in iterate_batches(data):
-            try:
-                verify_crc(data, position, header)
-            except KafkaError as error:
-                assert error.code is ErrorCode.CORRUPT_MESSAGE
-                broken.append(header.base_offset)
-        assert broken == [4]
+        assert [record.value for record in records_of(wire.fetch("t").records)] == VALUES[:4]
+        assert wire.fetch("t", 4).error_code == ErrorCode.CORRUPT_MESSAGE
         assert [record.value for record in records_of(wire.fetch("t", 5, partition_max_bytes=1).records)] == [VALUES[5]]
 
 

@@ -48,7 +48,13 @@ from millstream.broker.log import (
 )
 from millstream.broker.metadata import RemoteSegment
 from millstream.protocol.errors import KafkaError
-from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, peek_batch_header
+from millstream.protocol.records import (
+    LOG_OVERHEAD,
+    RECORD_BATCH_HEADER_SIZE,
+    BatchHeader,
+    iterate_checked_batches,
+    peek_batch_header,
+)
 from millstream.wal import CorruptionError
 
 T = TypeVar("T")
@@ -222,6 +228,10 @@ class SegmentObjectReader:
             data = await self._ahead.read(cursor, length + RECORD_BATCH_HEADER_SIZE)
         length = min(len(data), max(cursor.batch_bytes, max_bytes))
         size, next_offset = whole_batches(data, end_offset, remote, cursor.position, length)
+        if size and (intact := _intact_bytes(data[:size])) < size:
+            if not intact:
+                raise CorruptionError(f"{remote.log_path} is damaged at byte {cursor.position}: a wrong checksum")
+            size, next_offset = whole_batches(data, end_offset, remote, cursor.position, intact)
         if size:
             cursor.advance(next_offset, size)
             with suppress(CorruptionError):  # the header is incomplete, or the next read reports its damage
@@ -281,6 +291,15 @@ class SegmentObjectReader:
             self._is_down = False
             logger.warning("the object store responds again")
         return result
+
+
+def _intact_bytes(batches: memoryview) -> int:
+    """The size of the batches before the first one with a wrong checksum."""
+    size = 0
+    with suppress(KafkaError):
+        for position, fields in iterate_checked_batches(batches):
+            size = position + LOG_OVERHEAD + fields[1]
+    return size
 
 
 async def check_objects(store: ObjectStore, remote: SegmentObjects) -> None:

@@ -1,4 +1,7 @@
-"""Checks the headers of old batches before a read returns them.
+"""Checks old batches before a read returns them.
+
+Most clients verify no checksum, so a read does. It skips the batches that this process has written or verified, for as
+long as their segment stays in the page cache (`Segment.verified`). The headers are checked in each read.
 
 No checksum covers the base offset, the length and the leader epoch, so a reader would believe wrong ones.
 
@@ -19,6 +22,7 @@ from struct import Struct
 from millstream.broker.log.segments.batch_files import SCAN_CHUNK_BYTES, checksum_of
 from millstream.broker.log.segments.segment import Segment
 from millstream.broker.log.segments.segment_check import PAGE_BYTES, CheckedLog, ExpectedSegment, SegmentCheck
+from millstream.checksum import crc32c
 from millstream.protocol.records import CHECKED_FROM, LOG_OVERHEAD, RECORD_BATCH_HEADER_SIZE
 from millstream.wal import CorruptionError
 
@@ -49,16 +53,19 @@ def confirmed_bytes(
     end, end_offset = _confirmed_end(segment, expected, header, position, offset, position + max_bytes)
     if end == position:
         raise _damaged(segment, position)
+    if end > segment.verified_end(position):
+        segment.add_verified(position, end)
     return end - position, end_offset, header
 
 
 def _confirmed_end(
     segment: Segment, expected: ExpectedSegment, first_header: bytes, start: int, offset: int, limit: int
 ) -> tuple[int, int]:
-    """Hot path: runs for every old batch that is fetched. The records of large batches are not read."""
+    """Hot path: runs for every old batch that is fetched. The records of large batches are read only to verify them."""
     pread, path, size_bytes, unpack = segment.disk.pread_cached, expected.path, expected.size_bytes, _HEADER.unpack_from
     position, doubted, usual_epoch, epoch_end = start, 0, -1, -1
     chunk, chunk_start, last_at = first_header, start, 0
+    verified_end = segment.verified_end(start)
     if len(chunk) < RECORD_BATCH_HEADER_SIZE:
         return start, offset
     following = unpack(chunk)
@@ -71,6 +78,13 @@ def _confirmed_end(
             if position > start:
                 break
             pread = segment.disk.pread  # the next header lies behind the announced bytes
+        if end > verified_end:
+            if end - chunk_start <= len(chunk):
+                found = crc32c(chunk[position + CHECKED_FROM - chunk_start : end - chunk_start])
+            else:
+                found = checksum_of(partial(pread, path), position + CHECKED_FROM, end)
+            if found != crc:
+                break
         if end - chunk_start > last_at:
             ahead = min(SCAN_CHUNK_BYTES, max(0, limit - end)) if length < PAGE_BYTES else 0
             chunk, chunk_start = pread(path, min(ahead + RECORD_BATCH_HEADER_SIZE, size_bytes - end), end), end
@@ -82,7 +96,7 @@ def _confirmed_end(
             is_plain = base_offset <= offset or position > start
         else:
             is_between = position > start and offset <= base_offset and next_offset < following[0]
-            is_plain = is_between and _has_checksum(segment, position, end, crc)
+            is_plain = is_between and (end > verified_end or _has_checksum(segment, position, end, crc))
         if not is_plain or epoch != usual_epoch:
             doubted += 1
             if doubted > DOUBTED_MAX or _is_damaged(segment, expected, position, end, offset):
@@ -118,4 +132,4 @@ def _is_damaged(segment: Segment, expected: ExpectedSegment, position: int, end:
 
 
 def _damaged(segment: Segment, position: int) -> CorruptionError:
-    return CorruptionError(f"{segment.log_path} is damaged at byte {position}: no valid batch header")
+    return CorruptionError(f"{segment.log_path} is damaged at byte {position}: a batch has a wrong header or checksum")

@@ -4,8 +4,7 @@ The positions where reads ended are remembered. A consumer that continues there,
 neither an index lookup nor a scan. A few start positions are remembered too, for other followers and consumers that
 read the same records.
 
-As in Kafka, the client verifies the checksums. A slice ends before a damage that is known (segment_check.py), and
-before a damaged header of an old batch (header_check.py).
+A slice ends before a damage that is known (segment_check.py), and before a damaged old batch (header_check.py).
 """
 
 from __future__ import annotations
@@ -69,7 +68,7 @@ def read(
     stored_bytes_min: int,
     checked: CheckedLog | None,
 ) -> ReadResult:
-    """Read whole batches from `offset` on, see `PartitionLog.read`. `checked` is the log, if headers need a check.
+    """Read whole batches from `offset` on, see `PartitionLog.read`. `checked` is the log, if batches need a check.
 
     Records must exist at `offset` and be written up to `end_offset`. Raises StorageError."""
     place = segments.read_positions.use(offset) or _locate(segments, offset)
@@ -164,7 +163,7 @@ def _stored_end(segment: Segment, position: int, limit: int, end_offset: int) ->
     index and the headers after one index entry, without reading the other batches.
 
     Returns None if the index has no suitable entry or a wrong one; the batches must then be read. Raises
-    CorruptionError if no batch begins at `position`. As in Kafka, the client detects other damage by the checksum."""
+    CorruptionError if no batch begins at `position`."""
     index = segment.offset_index
     last_offset, start = index.last_at(limit - RECORD_BATCH_HEADER_SIZE, segment.size_bytes)
     if last_offset >= end_offset:

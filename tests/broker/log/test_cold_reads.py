@@ -49,6 +49,18 @@ def test_consumer_gets_old_records_although_it_does_not_want_to_wait(node, max_b
     assert node.disk.misses
 
 
+def test_batch_that_this_process_has_written_is_verified_when_it_returns_from_the_disk(node) -> None:
+    log = node.partitions.find(*OLD).log
+    log.recovery.offset = BATCHES  # as after a checkpoint
+    with open(log.segments[0].log_path, "r+b") as file:
+        file.seek(120_000)
+        file.write(b"\x01")
+    evict(log.directory, "0" * 20 + ".*")
+    client = Client(node, [OLD], version=16)
+    client.partition_max_bytes = 1_000_000
+    assert [offset for offset, _ in client.fetch(max_wait_ms=0)[OLD].records] == [0, 1]
+
+
 def test_long_read_is_loaded_where_sendfile_needs_a_socket(node, monkeypatch) -> None:
     monkeypatch.setattr("sys.platform", "darwin")
     client = Client(node, [OLD], version=16)

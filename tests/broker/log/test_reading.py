@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 from support.log import batch, records_of
 from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
 
-from millstream.broker.log import LogConfig
+from millstream.broker.log import NEVER_STORED, LogConfig
 from millstream.broker.log.segments.log_segments import POSITIONS_KEPT
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import iterate_batches
@@ -108,3 +110,36 @@ def test_many_partitions_are_served_with_few_open_files() -> None:
     on_disk.kill()
     reopened = [log for log in on_disk.logs.logs.values() if log.topic == "many"]
     assert [log.log_end_offset for log in reopened] == [3] * 20
+
+
+def flip_last_bit_of(on_disk, batch_count):
+    segment = on_disk.log.segments[0]
+    data = bytearray(on_disk.log.disk.read_all(segment.log_path))
+    data[list(segment.scan())[batch_count][0] - 2] ^= 1
+    on_disk.log.disk.rewrite(segment.log_path, bytes(data), 0)
+
+
+@pytest.mark.parametrize("stored_bytes_min", [1, NEVER_STORED])
+@pytest.mark.parametrize("size", [10, 5000, 200_000])
+@pytest.mark.parametrize("earlier_offset", [0, 1, 3, 5])
+def test_batch_with_a_flipped_bit_is_not_read_after_a_restart(size, stored_bytes_min, earlier_offset) -> None:
+    """An earlier read verifies one of the other batches."""
+    on_disk = filled(6, size=size)
+    flip_last_bit_of(on_disk, 3)
+    on_disk.restart()
+    read = partial(on_disk.log.read, max_bytes=2_000_000, max_offset=6, stored_bytes_min=stored_bytes_min)
+    read(earlier_offset, max_bytes=1)
+
+    assert read(0).end_offset == 2
+    with pytest.raises(KafkaError) as refused:
+        read(2)
+    assert refused.value.code is ErrorCode.CORRUPT_MESSAGE
+    assert read(3).end_offset == 6
+
+
+def test_reads_in_any_order_leave_one_range_that_needs_no_further_verification() -> None:
+    on_disk = filled(6)
+    on_disk.restart()
+    for offset in (4, 0, 2, 1, 5, 3):
+        on_disk.log.read(offset, max_bytes=1, max_offset=6)
+    assert on_disk.log.active.verified == ((0, on_disk.log.size_bytes),)

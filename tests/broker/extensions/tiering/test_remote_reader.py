@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 
 import msgspec
 import pytest
@@ -24,7 +25,7 @@ from millstream.broker.log.cleaning.retention import apply_retention
 from millstream.broker.metadata import EMPTY_REMOTE_LOG
 from millstream.broker.partition import IsolationLevel, RemoteBatches
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.records import ControlType, end_transaction_marker
+from millstream.protocol.records import ControlType, end_transaction_marker, iterate_batches
 
 COMMIT, ABORT = ControlType.COMMIT, ControlType.ABORT
 EVERYTHING = IsolationLevel.READ_UNCOMMITTED
@@ -281,6 +282,23 @@ def test_damaged_copy_is_reported_as_such(is_shorter: bool) -> None:
                 copied.store.objects[key] = content[:70] if is_shorter else bytes(len(content))
         with pytest.raises(KafkaError) as refused:
             await copied.reader.read(copied.partition, 0, max_bytes=1000, isolation=EVERYTHING, at_least_one_batch=True)
+        assert refused.value.code is ErrorCode.CORRUPT_MESSAGE
+
+    run(scenario)
+
+
+def test_batch_with_a_flipped_bit_is_not_served() -> None:
+    async def scenario(copied: CopiedLog) -> None:
+        key = min(key for key in copied.store.objects if key.endswith(".log"))
+        content = bytearray(copied.store.objects[key])
+        *_, (position, header) = iterate_batches(content)
+        content[-2] ^= 1
+        copied.store.objects[key] = bytes(content)
+        read = partial(copied.reader.read, copied.partition, isolation=EVERYTHING, at_least_one_batch=True)
+
+        assert (await read(0, max_bytes=len(content))).records == content[:position]
+        with pytest.raises(KafkaError) as refused:
+            await read(header.base_offset, max_bytes=1000)
         assert refused.value.code is ErrorCode.CORRUPT_MESSAGE
 
     run(scenario)
