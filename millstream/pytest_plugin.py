@@ -137,7 +137,7 @@ def pytest_fixture_setup(
     if fixturedef.argname == "millstream":
         _watch_topics(request, outcome.get_result())
     elif (topics := stash.get(_fixture_topics, None)) is not None:
-        name = f"the {fixturedef.scope}-scoped fixture {fixturedef.argname}"
+        name = fixturedef.argname
         topics.began(name, before if topics is former else topics.first)
         fixturedef.addfinalizer(lambda: topics.ended(name))
 
@@ -222,14 +222,16 @@ def millstream(
 
     bootstrap = request.config.getoption("--millstream-bootstrap")
     if bootstrap:
-        ignored = {
-            "millstream_backup": millstream_backup is not None,
-            "millstream_port": millstream_port and not bootstrap.partition(",")[0].endswith(f":{millstream_port}"),
-            "millstream_secure": millstream_secure,
-        }
-        for name in filter(ignored.get, ignored):
-            _warn(f"{name} cannot apply, because the cluster at {bootstrap} is already running")
+        if millstream_port and not bootstrap.partition(",")[0].endswith(f":{millstream_port}"):
+            # The application would reach whichever cluster has that port.
+            raise ClusterError(_cannot_apply("millstream_port", bootstrap))
+        if millstream_secure:
+            raise ClusterError(_cannot_apply("millstream_secure", bootstrap))
         with _running_cluster(request.config, bootstrap, millstream_settings, millstream_setup) as client:
+            if millstream_backup is not None:
+                if isinstance(client, Cluster):
+                    raise ClusterError(_cannot_apply("millstream_backup", bootstrap))
+                _warn(_cannot_apply("millstream_backup", bootstrap))
             if millstream_setup is not None:
                 from millstream.broker.tools.testing.running_setup import apply_to_running
 
@@ -353,15 +355,19 @@ def _reset(request: pytest.FixtureRequest) -> None:
 
     shared, bootstrap = request.getfixturevalue("millstream"), request.getfixturevalue("kafka_bootstrap")
     cluster = shared if shared.bootstrap == bootstrap else ClusterClient(bootstrap)
-    by_default = _is_on(request.config, "millstream_keep_topics")
-    if _options_of_mark(request, "millstream_reset").get("keep_topics", by_default):
-        cluster.reset(keep_topics=True)
-        return
-    topics = request.config.stash.get(_fixture_topics, None)
-    texts = [] if topics is None else topics.take_warnings()
-    cluster.reset()
-    for text in texts:
-        _warn(text)
+    options = _options_of_mark(request, "millstream_reset")
+    keep_topics = options.get("keep_topics", _is_on(request.config, "millstream_keep_topics"))
+    if not keep_topics and (topics := request.config.stash.get(_fixture_topics, None)) is not None:
+        if "keep_topics" not in options:
+            topics.refuse_deletion(lambda fixture: _is_still_used(request, fixture))
+        topics.forget()
+    cluster.reset(keep_topics=keep_topics)
+
+
+def _is_still_used(request: pytest.FixtureRequest, fixture: str) -> bool:
+    """Whether this test or a later one uses a fixture."""
+    items = request.session.items
+    return any(fixture in getattr(item, "fixturenames", ()) for item in items[items.index(request.node) :])
 
 
 def _is_on(config: pytest.Config, name: str) -> bool:
@@ -391,7 +397,7 @@ def _running_cluster(
     cluster = SurroundingCluster.at(bootstrap, environment.get(CLUSTER_VARIABLE))
     if cluster is None:
         if settings:
-            _warn(f"millstream_settings cannot apply, because the cluster at {bootstrap} is already running")
+            _warn(_cannot_apply("millstream_settings", bootstrap))
         with closing(ClusterClient(bootstrap, environment.get(REGISTRY_VARIABLE, ""))) as client:
             yield client
         return
@@ -400,6 +406,13 @@ def _running_cluster(
     with cluster.configured(settings or {}, _warn), closing(cluster):
         cluster.schema_registry = cluster.schema_registry or environment.get(REGISTRY_VARIABLE, "")
         yield cluster
+
+
+def _cannot_apply(name: str, bootstrap: str) -> str:
+    return (
+        f"{name} cannot apply, because the cluster at {bootstrap} is already running: remove it, or run pytest without "
+        f"`millstream cluster run`, --millstream-bootstrap and {BOOTSTRAP_VARIABLE}"
+    )
 
 
 def _worker_count(config: pytest.Config) -> int:
@@ -414,7 +427,7 @@ def _options_of_mark(request: pytest.FixtureRequest, name: str) -> dict[str, Any
     given = zip(types, marker.args, strict=False)
     options = {key: value for key, value in given if isinstance(value, types[key]) and key not in marker.kwargs}
     if len(options) < len(marker.args):
-        _warn(f"an argument of the mark {name} has no effect: it takes {', '.join(types)}, in this order")
+        raise TypeError(f"an argument of the mark {name} does not fit: it takes {', '.join(types)}, in this order")
     return {**options, **marker.kwargs}
 
 

@@ -33,7 +33,7 @@ from millstream.broker.log import (
     remove_paths,
     sync_damage_markers,
 )
-from millstream.broker.metadata import CONSUMER_OFFSETS, TRANSACTION_STATE
+from millstream.broker.metadata import CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal
 from millstream.broker.node.late_transactions import LateTransactionWatch
 from millstream.broker.partition import Partition, PartitionTable
 from millstream.broker.platform.clock import ExpiryClock
@@ -380,25 +380,48 @@ class Housekeeping:
                     if not is_allowed or not await self._compact_one(work):
                         return
 
-    async def compact_when_committed(self) -> None:
-        """Wait until this node knows that its records are committed, and then run `compact_everything`. For tests.
+    async def compact_when_committed(self) -> str:
+        """Compact the present records of all topics, for a test. Returns why a partition is not compacted, or "".
 
-        Compaction stops at the high watermark, and a follower learns that offset only after the producer has got its
-        acknowledgement. After `FOLLOWERS_TIMEOUT_MS`, the wait ends, and the uncommitted records are not compacted."""
-        ends = {each: each.log.log_end_offset for each in self._partitions if each.log.config.compact}
+        Compaction stops at the last stable offset, and a follower learns that offset only after the producer has got
+        its acknowledgement. So this first waits for that offset, for up to `FOLLOWERS_TIMEOUT_MS`."""
+        async with self._compaction_lock:
+            self._roll_compacted()  # now, so that later records cannot hold the present ones back
+        of_users = [each for each in self._partitions if each.log.config.compact and not is_internal(each.log.topic)]
+        ends = {each: each.log.log_end_offset for each in of_users}
         with suppress(TimeoutError):
             async with asyncio.timeout(FOLLOWERS_TIMEOUT_MS / 1000):
                 for partition, end_offset in ends.items():
-                    while partition.high_watermark < end_offset:
+                    while partition.last_stable_offset < end_offset:
                         await partition.readers.next_change()
         await self.compact_everything()
+        for partition, end_offset in ends.items():
+            if reason := self._why_not_compacted(partition, end_offset):
+                return f"{partition.log} is not compacted, because {reason}"
+        return ""
+
+    def _why_not_compacted(self, partition: Partition, end_offset: int) -> str:
+        """Records that are younger than `min.compaction.lag.ms` are no reason: the topic asks to keep them."""
+        if partition.log.is_closed or partition.log_start_offset >= end_offset:
+            return ""
+        if partition.high_watermark < end_offset:
+            return "not all in-sync replicas have its records: resume or start their nodes"
+        if partition.last_stable_offset < end_offset:
+            return "it has an open transaction: commit or abort that first"
+        work = next(self._cleaner.candidates(self._clock.earliest_ms(), self._high_watermark_of, [partition.log]), None)
+        if work is None or (work.dirty_bytes and work.first_dirty_offset < end_offset):
+            return "its compaction has failed or was interrupted: see the node's log"
+        return ""
+
+    def _roll_compacted(self) -> None:
+        for log in list(self._logs.logs.values()):
+            if log.config.compact and log.is_open and (log.has_pending or log.active.size_bytes):
+                log.roll()  # the active segment is never compacted
 
     async def compact_everything(self) -> None:
         """Compact all logs with `cleanup.policy=compact` up to their high watermark, whether they are due or not."""
         async with self._compaction_lock:
-            for log in list(self._logs.logs.values()):
-                if log.config.compact and log.is_open and (log.has_pending or log.active.size_bytes):
-                    log.roll()  # the active segment is never compacted
+            self._roll_compacted()
             async with self._checkpoint_lock:
                 await self._checkpoint()
             works = [work for work in self._candidates() if work.dirty_bytes]

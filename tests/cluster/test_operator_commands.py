@@ -164,7 +164,7 @@ def test_drain_also_moves_a_topic_that_is_created_meanwhile(cluster: ClusterProc
 
 
 @pytest.mark.exhaustive
-def test_unregister_names_what_is_left_and_its_advice_keeps_the_records(
+def test_unregister_refuses_an_only_replica_and_its_advice_keeps_the_records(
     cluster: ClusterProcess, millstream: Run
 ) -> None:
     millstream("partitions", "drain", "4", "--execute")
@@ -176,10 +176,11 @@ def test_unregister_names_what_is_left_and_its_advice_keeps_the_records(
         with connected(cluster.nodes[node].bootstrap) as client:
             wait_until(lambda: 4 not in client.brokers())
 
-    said = millstream("cluster", "unregister", "4")
+    refused = millstream("cluster", "unregister", "4", code=1)
+    said = millstream("cluster", "unregister", "4", "--accept-loss")
 
     cluster.nodes[4].start()
-    assert "no replica is left of alone-0. " in said
+    assert "has the only replica of alone-0. " in refused
     assert "a replica is missing of copied-0. " in said
     cluster.wait_until_applied()
     millstream("partitions", "drain", "4", "--execute")

@@ -47,7 +47,7 @@ logger = logging.getLogger(__name__)
 
 HOST = "127.0.0.1"
 
-Actions = Mapping[str, Callable[[], Awaitable[None]]]
+Actions = Mapping[str, Callable[[], Awaitable[str | None]]]
 HealthCheck = Callable[[HttpRequest], Awaitable[HttpResponse | None]]
 ResetStep = Callable[[str, int, ResetOptions], Awaitable[object]]
 
@@ -56,8 +56,9 @@ class FaultControl:
     """The fault rules of a node, and the HTTP server that changes them.
 
     All nodes of a cluster share `directory`. It contains the rules, and a file `node-ID` with each node's address.
-    `actions` are run by a POST request to their name. `pass_queue_time` is called for POST /queue-time/MS, with the
-    milliseconds that share groups should treat as passed. `reset_step` answers POST /reset/STEP/N.
+    `actions` are run by a POST request to their name, and return their problem, if any. `pass_queue_time` is called for
+    POST /queue-time/MS, with the milliseconds that share groups should treat as passed. `reset_step` answers
+    POST /reset/STEP/N.
     """
 
     def __init__(
@@ -116,7 +117,7 @@ class FaultControl:
                 ]
             case "POST", "faults":
                 try:
-                    return {"id": self._rules.add(parse_rule(request.body))}
+                    return {"id": self._rules.add(parse_rule(request.body, self._has_node))}
                 except InvalidRule as error:
                     raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
             case "DELETE", "faults" if not rule_id:
@@ -137,11 +138,15 @@ class FaultControl:
             case "DELETE", "reset":
                 self._hold.end()
             case "POST", _ if name in self._actions:
-                await self._actions[name]()
+                if problem := await self._actions[name]():
+                    raise HttpError(HTTPStatus.CONFLICT, problem)
             case _:
                 known = ", ".join(("faults", *self._actions, "queue-time/MS", "reset"))
                 raise HttpError(HTTPStatus.NOT_FOUND, f"{method} {path} is unknown; the paths are {known}")
         return {}
+
+    def _has_node(self, node_id: int) -> bool:
+        return Path(self._address_path).with_name(address_file(node_id)).exists()
 
     async def _reset(self, path: str) -> object:
         step, _, offset = path.partition("/")

@@ -107,16 +107,16 @@ def _simplified(api: str) -> str:
     return api.replace("_", "").lower()
 
 
-def parse_rule(data: bytes) -> FaultRule:
+def parse_rule(data: bytes, has_node: Callable[[int], bool]) -> FaultRule:
     """Decode and validate a rule in JSON. Raises InvalidRule."""
     try:
         fields = msgspec.json.decode(data, type=dict[str, object])
     except msgspec.DecodeError as error:
         raise InvalidRule(str(error)) from None
-    return make_rule(fields)
+    return make_rule(fields, has_node)
 
 
-def make_rule(fields: Mapping[str, object]) -> FaultRule:
+def make_rule(fields: Mapping[str, object], has_node: Callable[[int], bool]) -> FaultRule:
     """Validate a rule. Raises InvalidRule."""
     try:
         rule = msgspec.convert(fields, type=FaultRule)
@@ -130,7 +130,24 @@ def make_rule(fields: Mapping[str, object]) -> FaultRule:
         raise InvalidRule("a delay needs seconds above 0")
     if rule.skip < 0 or (rule.times is not None and rule.times < 1):
         raise InvalidRule("times must be at least 1, and skip at least 0")
+    _require_effect(rule, has_node)
     return rule
+
+
+def _require_effect(rule: FaultRule, has_node: Callable[[int], bool]) -> None:
+    """A test whose fault never occurs would pass without testing anything."""
+    from millstream.protocol.messages import REQUESTS  # slow to import
+
+    if rule.node is not None and not has_node(rule.node):
+        raise InvalidRule(f"this fault would match no request, because there is no node {rule.node}")
+    request = REQUESTS.get(rule.api_key)
+    for condition, names in (("topic", TOPIC_LISTS), ("group", ("group_id", *GROUP_LISTS))):
+        if getattr(rule, condition) is not None and not any(hasattr(request, each) for each in names):
+            raise InvalidRule(f"{rule.api} requests cannot be chosen by {condition}: choose them by client id")
+    if rule.seconds and rule.action is not FaultAction.DELAY:
+        raise InvalidRule("only a delay has seconds: end this fault with times, or remove it")
+    if rule.error and rule.action is not FaultAction.ERROR:
+        raise InvalidRule(f"a fault with the action {rule.action.value} has no error")
 
 
 class FaultRules:
@@ -186,7 +203,7 @@ class FaultRules:
             rule_id, _, suffix = name.partition(".")
             if suffix == "json":
                 with suppress(FileNotFoundError), open(os.path.join(self._directory, name), "rb") as file:
-                    found[rule_id] = parse_rule(file.read())
+                    found[rule_id] = msgspec.json.decode(file.read(), type=FaultRule)
         return found
 
     def applied(self, rule_id: str, rule: FaultRule) -> int:

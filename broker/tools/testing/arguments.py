@@ -1,4 +1,4 @@
-"""Reads the records and settings that a test passes, and warns where they probably mean something else."""
+"""Reads the records and settings that a test passes, and refuses those that can mean something else."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Records: TypeAlias = Content | Iterable[Content | Keyed]
 # The key, value and headers of a record.
 Parts: TypeAlias = tuple[Any, Any, list[tuple[str, bytes | None]]]
 
-_USE_A_LIST = "For one record with a key, pass [(key, value)]. For several records, pass a list"
+_AMBIGUOUS_TUPLE = "a tuple can mean one record or several. For one, pass [(key, value)]. For several, pass a list"
 
 
 def warn(text: str) -> None:
@@ -31,19 +31,15 @@ def warn(text: str) -> None:
 def plain_records(records: Any) -> list[Parts]:
     """The records of `produce`, with keys and values as bytes. Raises TypeError."""
     if isinstance(records, tuple) and len(records) in (2, 3) and all(map(_is_content, records[:2])):
-        if isinstance(records[-1], Mapping):
-            raise TypeError("a record with headers must be in a list: [(key, value, headers)]")
-        warn(f"produce writes this tuple as {len(records)} records. {_USE_A_LIST}")
-    elif isinstance(records, Mapping) and not isinstance(records, dict):
-        warn("produce writes only the keys of this mapping, as values. For keys with values, pass its items()")
-    listed = [records] if isinstance(records, bytes | str | dict) else records
+        raise TypeError(_AMBIGUOUS_TUPLE)
+    listed = [records] if isinstance(records, bytes | str | Mapping) else records
     return [(as_bytes(key), as_bytes(value), headers) for key, value, headers in map(_parts, listed)]
 
 
 def records_to_encode(records: Any) -> list[Parts]:
     """The records of `produce` with `encode`. Only a tuple has a key: a list can be a value. Raises TypeError."""
     if isinstance(records, tuple):
-        raise TypeError(f"a tuple can mean one record or several. {_USE_A_LIST}")
+        raise TypeError(_AMBIGUOUS_TUPLE)
     is_one = isinstance(records, bytes | str | Mapping) or not isinstance(records, Iterable)
     listed = [records] if is_one else list(records)
     if any(isinstance(each, tuple) and len(each) not in (2, 3) for each in listed):
@@ -88,7 +84,7 @@ def as_bytes(content: object) -> bytes | None:
 
 
 def setting_texts(settings: Mapping[str, object] | None) -> dict[str, str]:
-    """Settings of a broker or a topic, as text in Kafka's format."""
+    """Settings of a broker or a topic, as text in Kafka's format. Raises TypeError."""
     return {name: _setting_text(name, value) for name, value in (settings or {}).items()}
 
 
@@ -102,5 +98,5 @@ def _setting_text(name: str, value: object) -> str:
             # The name of a user can contain commas.
             return (";" if name == "super.users" else ",").join(_setting_text(name, each) for each in value)
         case None:
-            warn(f'the setting {name} gets the text "None". For its default, leave the setting out')
+            raise TypeError(f"the setting {name} cannot be None. For its default, leave the setting out")
     return str(value)

@@ -72,7 +72,7 @@ class Cluster(ClusterClient):
         if setup is not None:
             path = Path(setup).absolute()
             if Path(self._settings.get("setup.file") or path).absolute() != path:
-                warn(f"the setting setup.file has no effect, because the cluster has the set-up file {setup}")
+                raise ClusterError(f"a cluster has only one set-up file: remove {setup}, or the setting setup.file")
             self._settings["setup.file"] = str(path)
         self._is_temporary = directory is None
         self._restore = None if restore is None else Path(restore).absolute()
@@ -80,6 +80,8 @@ class Cluster(ClusterClient):
         self._host: HostProcess | None = None
         self._running: set[int] = set()
         self._needs_other_login = False
+        # The data directories that nodes had used before the first start of this object.
+        self._found_data: list[str] | None = None
 
     # --- nodes -------------------------------------------------------------------------------------------------
 
@@ -134,6 +136,11 @@ class Cluster(ClusterClient):
 
         if self._restore is not None:
             raise ClusterError("a reset would delete the data of the backup: start a new cluster for each test instead")
+        if self._found_data:
+            raise ClusterError(
+                f"a reset would delete the data that {self._found_data[0]} had before this cluster used it: start the "
+                "cluster in an empty directory"
+            )
         options = ResetOptions(
             keep_topics=bool(keep_topics), passwords=self._passwords, mechanism=self._login.get("sasl.mechanism", "")
         )
@@ -182,7 +189,9 @@ class Cluster(ClusterClient):
         self._tell_nodes("/retention")
 
     def compact(self) -> None:
-        """Compact all topics with cleanup.policy=compact now: `cluster.compact()`."""
+        """Compact all topics with cleanup.policy=compact now: `cluster.compact()`.
+
+        Raises ClusterError if a partition stays uncompacted, for example because of an open transaction."""
         self._tell_nodes("/compaction")
 
     def pass_queue_time(self, seconds: float) -> None:
@@ -197,10 +206,14 @@ class Cluster(ClusterClient):
         return self._control_addresses()[0]
 
     def _tell_nodes(self, path: str) -> None:
+        from millstream.broker.client.errors import ClientError
         from millstream.broker.tools.cli.admin.node_control import call_node
 
         for address in self._control_addresses():
-            call_node(address, "POST", path)
+            try:
+                call_node(address, "POST", path)
+            except ClientError as error:
+                raise ClusterError(str(error)) from None
 
     def _consumer_reports(self) -> list[Any]:
         from millstream.broker.client.errors import ClientError
@@ -325,6 +338,8 @@ class Cluster(ClusterClient):
                 shutil.rmtree(self.directory, ignore_errors=True)
             raise
         self._host = host
+        if self._found_data is None:
+            self._found_data = answer["found_data"]
         if "login" in answer:
             self._login, self._passwords = answer["login"], answer["passwords"]
             self.command_config = Path(answer["command_config"])

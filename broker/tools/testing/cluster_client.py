@@ -6,7 +6,6 @@ import threading
 import time
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from millstream.broker.platform.real_time import monotonic_s
@@ -18,7 +17,6 @@ from millstream.broker.tools.testing.arguments import (
     plain_records,
     records_to_encode,
     setting_texts,
-    warn,
 )
 from millstream.broker.tools.testing.host_process import ClusterError
 
@@ -175,9 +173,8 @@ class ClusterClient:
     def wait_until_consumed(self, group: str, *topics: str, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until a group has committed or acknowledged all records: `cluster.wait_until_consumed("billing")`.
 
-        Without `topics`, this waits for the topics of the group's subscriptions, assignments and offsets.
-        A subscribed topic that does not exist gets a warning instead."""
-        from millstream.broker.tools.testing.group_progress import is_at_end, subscription_warnings, why_not_at_end
+        Without `topics`, this waits for the topics of the group's subscriptions, assignments and offsets."""
+        from millstream.broker.tools.testing.group_progress import is_at_end, why_not_at_end
 
         if not all(isinstance(topic, str) for topic in topics):
             raise TypeError('each topic is an argument: wait_until_consumed("billing", "orders", timeout_s=5)')
@@ -187,9 +184,6 @@ class ClusterClient:
             timeout_s=timeout_s,
             seen=lambda: self._ask(lambda client: why_not_at_end(client, group, topics)),
         )
-        if not topics:
-            for text in self._ask(lambda client: subscription_warnings(client, group)):
-                warn(text)
 
     def leader(self, topic: str, partition: int = 0) -> int:
         """The id of the node that leads a partition: `cluster.leader("orders", 0)`.
@@ -222,51 +216,19 @@ class ClusterClient:
     def wait_for_group(self, group: str, *, members: int = 1, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until a consumer group has its members: `cluster.wait_for_group("billing", members=2)`.
 
-        It must have exactly `members` members, and their partitions must be assigned. Then this waits a few seconds
-        until they have begun to read, so that they get the next record. If they do not begin, it only warns."""
-        from millstream.broker.client.groups import find_group
-        from millstream.broker.tools.testing.group_progress import subscription_warnings
-        from millstream.protocol import KafkaError
+        It must have exactly `members` members. They must have begun to read all partitions of their topics, so that
+        they get the next record."""
+        from millstream.broker.tools.testing.group_start import why_not_reading
 
-        seen, deadline = "it does not exist", monotonic_s() + timeout_s
+        problem = ""
 
-        def is_settled() -> bool:
-            nonlocal seen
-            if (found := self._ask(lambda client: find_group(client, group))) is None:
-                return members == 0
-            seen = f"its state is {found.state}, with {len(found.members)} members"
-            return len(found.members) == members and found.state == ("Stable" if members else "Empty")
+        def is_reading() -> bool:
+            nonlocal problem
+            problem = self._ask(lambda client: why_not_reading(client, group, members, self._consumer_reports))
+            return not problem
 
-        self._wait_until(is_settled, f"group {group} has {members} members", timeout_s=timeout_s, seen=lambda: seen)
-        if not members:
-            return
-        try:
-            self._wait_for_start(group, deadline)
-            texts = self._ask(lambda client: subscription_warnings(client, group))
-        except KafkaError as error:  # for example, ACLs hide the group's offsets
-            texts = [f"cannot tell whether group {group} has begun to read: {error}"]
-        for text in texts:
-            warn(text)
-
-    def _wait_for_start(self, group: str, deadline: float) -> None:
-        from millstream.broker.client.groups import find_group
-        from millstream.broker.tools.testing.group_start import ASSIGNMENT_S_MAX, unread_partitions
-
-        former, changed_s = None, monotonic_s()
-        while True:
-            found = self._ask(lambda client: find_group(client, group))
-            if found is None or found.state != "Stable":
-                wait_s_max, text = ASSIGNMENT_S_MAX, f"group {group} is no longer stable, so it can miss records"
-            elif unread := self._ask(partial(unread_partitions, group=found, reports=self._consumer_reports())):
-                wait_s_max, text = unread.wait_s_max, unread.warning(group)
-                if (unread, found.members) != former:
-                    former, changed_s = (unread, found.members), monotonic_s()
-            else:
-                return
-            if monotonic_s() > min(deadline, changed_s + wait_s_max):
-                warn(text)
-                return
-            time.sleep(POLL_S_MAX)
+        what = f"group {group} has {count_text(members, 'member')}"
+        self._wait_until(is_reading, what, timeout_s=timeout_s, seen=lambda: problem)
 
     def expire_session(self, group: str, *, client_id: str | None = None) -> None:
         """Remove members from a consumer group, as if their sessions had expired: `cluster.expire_session("billing")`.

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from pathlib import Path
 from typing import TYPE_CHECKING, Self, TypedDict
 
-from millstream.broker.tools.testing.arguments import warn
 from millstream.broker.tools.testing.host_process import ClusterError
 
 if TYPE_CHECKING:
@@ -57,29 +56,9 @@ def add_fault(directory: Path, nodes: Collection[int], **fields: object) -> Faul
     from millstream.broker.extensions.faults.rules import RULES_DIRECTORY, FaultRules, InvalidRule, make_rule
 
     try:
-        rule = make_rule(fields)
-        for text in _without_effect(rule, nodes):
-            warn(text)
-        return Fault(FaultRules(directory / RULES_DIRECTORY), rule)
+        return Fault(FaultRules(directory / RULES_DIRECTORY), make_rule(fields, nodes.__contains__))
     except InvalidRule as error:
         raise ClusterError(str(error)) from None
-
-
-def _without_effect(rule: FaultRule, nodes: Collection[int]) -> Iterator[str]:
-    """A sentence for each part of a valid rule that is ignored, or that no request can match."""
-    from millstream.broker.extensions.faults.rules import GROUP_LISTS, TOPIC_LISTS, FaultAction
-    from millstream.protocol.messages import REQUESTS
-
-    if rule.node is not None and rule.node not in nodes:
-        yield f"this fault matches no request, because there is no node {rule.node}"
-    request = REQUESTS.get(rule.api_key)
-    for condition, names in (("topic", TOPIC_LISTS), ("group", ("group_id", *GROUP_LISTS))):
-        if getattr(rule, condition) is not None and not any(hasattr(request, each) for each in names):
-            yield f"this fault matches no request, because {rule.api} cannot be chosen by {condition}: use client_id"
-    if rule.seconds and rule.action is not FaultAction.DELAY:
-        yield "seconds has no effect, except in delay(): end this fault with times or remove()"
-    if rule.error and rule.action is not FaultAction.ERROR:
-        yield "error has no effect, except in fail()"
 
 
 def clear_faults(directory: Path) -> None:

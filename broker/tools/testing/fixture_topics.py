@@ -1,7 +1,8 @@
-"""The topics that fixtures have created for several tests, so that pytest can warn when a reset deletes them."""
+"""The topics that fixtures have created for several tests, so that no reset deletes them unasked."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 
 from millstream.broker.client.errors import ClientError
@@ -18,7 +19,7 @@ class FixtureTopics:
         self._cluster = cluster
         # What the cluster had before any fixture could use it.
         self.first = self.present()
-        # A description of the fixture, by topic.
+        # The name of the fixture, by topic.
         self._creators: dict[str, str] = {}
 
     def present(self) -> set[str] | None:
@@ -36,15 +37,18 @@ class FixtureTopics:
     def ended(self, fixture: str) -> None:
         self._creators = {topic: each for topic, each in self._creators.items() if each != fixture}
 
-    def take_warnings(self) -> list[str]:
-        """Call it before a reset that deletes all topics. Returns a sentence for each fixture that loses topics."""
-        creators, self._creators = self._creators, {}
-        present = self.present() if creators else None
-        lost: dict[str, list[str]] = {}
-        for topic in sorted(creators.keys() if present is None else creators.keys() & present):
-            lost.setdefault(creators[topic], []).append(topic)
-        return [
-            f"the reset has deleted {', '.join(topics)}, which {fixture} has created. To keep topics, use "
-            "--millstream-keep-topics or @pytest.mark.millstream_reset(keep_topics=True)"
-            for fixture, topics in lost.items()
-        ]
+    def refuse_deletion(self, is_needed: Callable[[str], bool]) -> None:
+        """Raises ClusterError if a fixture that `is_needed` has topics. Its tests would get auto-created ones."""
+        present = self.present() if self._creators else None
+        for fixture in filter(is_needed, sorted(set(self._creators.values()))):
+            created = {topic for topic, each in self._creators.items() if each == fixture}
+            if lost := sorted(created if present is None else created & present):
+                raise ClusterError(
+                    f"the reset would delete {', '.join(lost)}, which the fixture {fixture} has created for several "
+                    "tests. To keep topics, use --millstream-keep-topics. To delete them, use "
+                    "@pytest.mark.millstream_reset(keep_topics=False)"
+                )
+
+    def forget(self) -> None:
+        """Call it before a reset that deletes all topics."""
+        self._creators = {}

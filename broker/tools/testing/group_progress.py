@@ -33,7 +33,7 @@ class _Lag:
 
 
 def is_at_end(client: Client, group: str, topics: Sequence[str]) -> bool:
-    """Without `topics`, the topics of the group's subscriptions, assignments and offsets count. One must exist."""
+    """Without `topics`, the group's subscriptions, assignments and offsets count. Subscribed topics must exist."""
     lag = _lag(client, group, topics)
     if lag is None or (not topics and lag.group.state in REBALANCING):  # it may be about to get further topics
         return False
@@ -45,7 +45,8 @@ def why_not_at_end(client: Client, group: str, topics: Sequence[str]) -> str:
     if lag is None:
         return f"the group does not exist{did_you_mean(group, [each.group_id for each in list_groups(client)])}"
     if lag.unknown_topics:
-        return missing_topic(client, lag.unknown_topics[0])
+        advice = "" if topics else "to ignore a subscription, name the other topics after the group: "
+        return advice + missing_topic(client, lag.unknown_topics[0])
     places = [_place(key, lag.positions[key], end) for key, end in lag.unread.items()]
     found = name_some(places) or ("it has no lag so far" if lag.positions else "it has no partitions and no offsets")
     causes = [each.text for each in explain(client, lag.group, lag.positions, list(lag.unread)).causes]
@@ -54,15 +55,6 @@ def why_not_at_end(client: Client, group: str, topics: Sequence[str]) -> str:
     if any(lag.positions[key] is None for key in lag.unread):
         causes.append(start_text(is_shared=lag.group.protocol_type == SHARE_PROTOCOL))
     return " ".join([f"{found}.", *causes])
-
-
-def subscription_warnings(client: Client, name: str) -> list[str]:
-    """A sentence for each topic that the group subscribes to, and that does not exist."""
-    group = _described(client, name)
-    if group is None or not group.subscribed:
-        return []
-    missing = sorted(group.subscribed - {each.name for each in client.topics(None)})
-    return [f"the wait for group {name} ignores a subscription: {missing_topic(client, topic)}" for topic in missing]
 
 
 def _place(key: TopicPartition, position: int | None, end: int) -> str:
@@ -87,7 +79,7 @@ def _lag(client: Client, name: str, topics: Sequence[str]) -> _Lag | None:
     wanted = topics or sorted({topic for topic, _ in (*known, *assigned)} | group.subscribed)
     positions = {(topic, index): known.get((topic, index)) for topic in wanted for index in range(counts.get(topic, 0))}
     unread = _unread(client, {key: at for key, at in positions.items() if key not in finished})
-    return _Lag(group, positions, unread, [topic for topic in topics if topic not in counts])
+    return _Lag(group, positions, unread, sorted(set(topics or group.subscribed) - counts.keys()))
 
 
 def _described(client: Client, name: str) -> GroupDescription | None:

@@ -8,8 +8,7 @@ The nodes report these times (extensions/faults/consumer_starts.py).
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeAlias
 
 from millstream.broker.client.client import Client
@@ -17,52 +16,48 @@ from millstream.broker.client.groups import GroupDescription, find_group
 from millstream.broker.client.offsets import committed_offsets
 from millstream.broker.client.share_groups import share_offsets
 from millstream.broker.metadata.topic_names import name_some
+from millstream.broker.text import count_text
+from millstream.broker.tools.testing.topic_records import missing_topic
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.groups import CONSUMER_PROTOCOL, SHARE_PROTOCOL
-
-# How long a test waits for members to read their partitions, after the group's last progress.
-START_S_MAX = 5.0
-# The same limit while partitions have no member. Members get partitions with a heartbeat, usually every 3 or 5 s.
-ASSIGNMENT_S_MAX = 12.0
 
 # A client id and a partition.
 _Reader: TypeAlias = tuple[str, TopicPartition]
 
 
-@dataclass(frozen=True, slots=True)
-class Unread:
-    """The partitions of a group's topics in which it could miss a record."""
+def why_not_reading(
+    client: Client, name: str, members: int, reports: Callable[[], Sequence[Mapping[str, Any]] | None]
+) -> str:
+    """Empty if the group has so many members, and they will get every record that is written now.
 
-    unassigned: frozenset[TopicPartition]
-    not_started: frozenset[TopicPartition]
-
-    def __bool__(self) -> bool:
-        return bool(self.unassigned or self.not_started)
-
-    @property
-    def wait_s_max(self) -> float:
-        return ASSIGNMENT_S_MAX if self.unassigned else START_S_MAX
-
-    def warning(self, group: str) -> str:
-        names = name_some([f"{topic}-{index}" for topic, index in sorted(self.unassigned | self.not_started)])
-        return (
-            f"group {group} has not begun to read {names}, so it can miss the records that are written now. A member "
-            "may be paused, or may not poll. Let it poll during wait_for_group, or give it auto.offset.reset=earliest"
-        )
-
-
-def unread_partitions(client: Client, group: GroupDescription, reports: Sequence[Mapping[str, Any]] | None) -> Unread:
-    """`reports` are the nodes' answers to GET /consumers. Without them, only share groups show their starts."""
+    `reports` returns the nodes' answers to GET /consumers. Without them, only share groups show their starts."""
+    if (group := find_group(client, name)) is None:
+        return "it does not exist" if members else ""
+    if len(group.members) != members or group.state != ("Stable" if members else "Empty"):
+        return f"its state is {group.state}, with {count_text(len(group.members), 'member')}"
+    if not members:
+        return ""
     assigned = {key for member in group.members for key in member.assignment}
     existing = {(it.name or "", each.partition_index) for it in client.topics(None) for each in it.partitions}
-    unassigned = {key for key in existing - assigned if key[0] in group.subscribed}
+    if missing := group.subscribed - {topic for topic, _ in existing}:
+        return f"it subscribes to a topic that you must create first: {missing_topic(client, min(missing))}"
+    if unassigned := {key for key in existing - assigned if key[0] in group.subscribed}:
+        return f"no member has {_names(unassigned)}"
     not_started: set[TopicPartition] = set()
     if group.protocol_type == SHARE_PROTOCOL:
-        started = {key for key, each in share_offsets(client, group.group).items() if each.start is not None}
-        not_started = assigned - started
-    elif group.protocol_type == CONSUMER_PROTOCOL and reports is not None:
-        not_started = _not_started(client, group, reports)
-    return Unread(frozenset(unassigned), frozenset(not_started & existing))
+        not_started = assigned - {key for key, each in share_offsets(client, name).items() if each.start is not None}
+    elif group.protocol_type == CONSUMER_PROTOCOL and (reported := reports()) is not None:
+        not_started = _not_started(client, group, reported)
+    if not_started := not_started & existing:
+        return (
+            f"it has not begun to read {_names(not_started)}. A member may be paused, or may not poll. Let it poll "
+            "during wait_for_group, or omit this wait and give it auto.offset.reset=earliest"
+        )
+    return ""
+
+
+def _names(partitions: Iterable[TopicPartition]) -> str:
+    return name_some([f"{topic}-{index}" for topic, index in sorted(partitions)])
 
 
 def _not_started(client: Client, group: GroupDescription, reports: Sequence[Mapping[str, Any]]) -> set[TopicPartition]:

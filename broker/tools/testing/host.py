@@ -59,7 +59,8 @@ def main() -> None:
         _write(answers, {"id": first["id"], "error": str(error)})
         return
     addresses = {"bootstrap": cluster.bootstrap, "schema_registry": cluster.schema_registry}
-    _write(answers, {"id": first["id"], **addresses, **_logins(cluster), "warnings": cluster.warnings})
+    found = {"warnings": cluster.warnings, "found_data": [str(each) for each in cluster.found_data]}
+    _write(answers, {"id": first["id"], **addresses, **_logins(cluster), **found})
     import millstream.broker.node.process  # noqa: F401 - loaded once, before the nodes are forked
 
     requests = ClusterRequests(cluster, first["settings"])

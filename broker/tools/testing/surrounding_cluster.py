@@ -56,10 +56,7 @@ class SurroundingCluster(Cluster):
         try:
             yield
         finally:
-            try:
-                _ask_cluster(self.directory, command="release", pid=os.getpid())
-            except ClusterError as error:
-                warn(f"the cluster keeps millstream_settings after the tests: {error}")
+            _ask_cluster(self.directory, command="release", pid=os.getpid())
 
     def reset(self, *, keep_topics: bool = False) -> None:
         """Like `Cluster.reset`. Raises ClusterError if other processes of pytest use the cluster."""

@@ -97,7 +97,7 @@ def test_closed_segment_is_compacted_in_the_next_round_of_the_cleaner():
 
 @pytest.mark.parametrize("is_committed", [True, False])
 def test_compaction_of_a_test_covers_the_records_that_a_follower_has_just_stored(is_committed):
-    """If the high watermark does not come, the wait for it ends, and the records stay."""
+    """If the high watermark does not come, the wait for it ends, the records stay, and the test learns why."""
     cluster = cluster_with_topic(SETTINGS)
     world, leader = cluster.world, leader_of(cluster)
     follower = next(broker for broker in cluster.brokers.values() if broker is not leader)
@@ -111,6 +111,6 @@ def test_compaction_of_a_test_covers_the_records_that_a_follower_has_just_stored
     done = follower.process.spawn(follower.node._housekeeping.compact_when_committed())
     world.run_until(done.done, within_s=1 if is_committed else 10)
 
-    done.result()
+    assert done.result() == "" if is_committed else "not all in-sync replicas" in done.result()
     assert [record.value for record in follower.records(TOPIC, 0)] == ([b"new"] if is_committed else [b"old", b"new"])
     world.close()

@@ -11,6 +11,7 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, check
+from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import Json, NodeId, parse_settings
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say, show, show_json, show_rows, warn
@@ -148,15 +149,22 @@ def api_versions(
 
 
 @app.command("unregister", cls=KafkaCommand)
-def unregister(client: Client, node: NodeId) -> None:
+def unregister(
+    client: Client,
+    node: NodeId,
+    accept_loss: Annotated[
+        bool, typer.Option("--accept-loss", help="Remove the node even if it has the only replica of a partition.")
+    ] = False,
+) -> None:
     """Remove the registration of a node that you have stopped permanently.
 
-    Before you stop it, run `millstream partitions drain`. A warning names what it still has.
+    Before you stop it, run `millstream partitions drain`.
 
     \b
     Example:
       millstream cluster unregister 3
     """
+    from millstream.broker.metadata import name_partitions
     from millstream.broker.tools.cli.cluster.findings import fenced_brokers
 
     available, fenced = client.brokers(), fenced_brokers(client)
@@ -168,21 +176,18 @@ def unregister(client: Client, node: NodeId) -> None:
         for partition in topic.partitions
         if node in partition.replica_nodes
     }
+    registered = {*available, *fenced} - {node}
+    if lost := [name for name, nodes in replicas.items() if registered.isdisjoint(nodes)]:
+        problem = (
+            f"node {node} has the only replica of {name_partitions(lost)}. To keep the records, start it with its data "
+            "directory again, and drain it"
+        )
+        if not (accept_loss or current_tool()):
+            raise ClientError(f"{problem}. To remove it anyway, add --accept-loss")
+        warn(problem)
     response = client.send_to_any(UnregisterBrokerRequest(broker_id=node), UnregisterBrokerResponse)
     check(response.error_code, response.error_message, about=f"node {node}")
     say(f"Node {node} was removed from the cluster.")
-    _warn_of_remaining(node, replicas, registered={*available, *fenced} - {node})
-
-
-def _warn_of_remaining(node: int, replicas: dict[str, list[int]], *, registered: set[int]) -> None:
-    """Name the partitions that were still on an unregistered node. `replicas` has the nodes of each."""
-    from millstream.broker.metadata import name_partitions
-
-    if lost := [name for name, nodes in replicas.items() if registered.isdisjoint(nodes)]:
-        warn(
-            f"no replica is left of {', '.join(lost)}. To keep their records, start node {node} with its data "
-            "directory again, and drain it"
-        )
     if reduced := [name for name, nodes in replicas.items() if not registered.isdisjoint(nodes)]:
         warn(
             f"a replica is missing of {name_partitions(reduced)}. "

@@ -76,7 +76,6 @@ def test_after_the_timeout(millstream, kafka_topic):
     assert {each.partition for each in records} == {0, 1, 2}
     assert records[0].headers == [("own", None), ("all", b"x")]
 
-@pytest.mark.kafka_topic("orders")
 def test_settings_and_nodes(millstream, kafka_topic):
     control = os.environ.get("MILLSTREAM_CONTROL", millstream.control_address)
     millstream.kill(1)
@@ -98,7 +97,6 @@ def test_only_the_test_that_times_out_fails(around, tmp_path, monkeypatch):
 
     assert "1 failed, 5 passed" in output, output
     assert "FAILED test_application.py::test_timeout - Failed: Timeout" in output
-    assert output.count("an argument of the mark kafka_topic has no effect") == 1
     assert ("overrules num.partitions of millstream_settings" in output) == bool(around)
 
 

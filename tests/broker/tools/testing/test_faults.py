@@ -158,6 +158,34 @@ def test_command_line_adds_lists_and_removes_faults(
     assert faults("add", "Fetch", "--error", "NOPE") == 1
     assert "NOPE is not a Kafka error" in capsys.readouterr().err
     assert faults("add", "Fetch") == 2
+    assert faults("add", "Fetch", "--silence", "--node", "9") == 1
+    assert "there is no node 9" in capsys.readouterr().err
+    assert faults("add", "Vote", "--silence", "--node", "1") == 0
+
+
+@pytest.mark.exhaustive
+def test_compact_raises_until_a_transaction_has_ended(cluster, topic):
+    cluster.create_topic(topic, configs={"cleanup.policy": "compact"})
+    cluster.produce(topic, [("key", "one"), ("key", "two")])
+    writer = producer(cluster.bootstrap, transactional_id=topic)
+    writer.init_transactions(60)
+    writer.begin_transaction()
+    deliver(writer, topic, [{"key": b"key", "value": b"three"}])
+
+    with pytest.raises(millstream.ClusterError, match=f"{topic}-0 is not compacted.* open transaction"):
+        cluster.compact()
+    writer.commit_transaction(60)
+    cluster.wait_for_records(topic, 3)
+    cluster.compact()
+
+    assert values(cluster, topic) == [b"three"]
+
+
+def test_compact_keeps_the_young_records_that_a_topic_asks_for(cluster, topic):
+    cluster.create_topic(topic, configs={"cleanup.policy": "compact", "min.compaction.lag.ms": 3_600_000})
+    cluster.produce(topic, [("key", "one"), ("key", "two")])
+    cluster.compact()
+    assert values(cluster, topic) == [b"one", b"two"]
 
 
 def test_retention_and_compaction_run_at_once(cluster: millstream.Cluster, topic: str) -> None:

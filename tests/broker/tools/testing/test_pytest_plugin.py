@@ -224,11 +224,43 @@ def test_option(parcels, millstream):
 
 
 @pytest.mark.exhaustive
-def test_reset_warns_only_of_the_topics_of_fixtures_that_are_still_in_use(tmp_path):
-    (tmp_path / "test_application.py").write_text(TESTS_WITH_WIDE_FIXTURES)
-    output = run_application_tests(tmp_path, "--millstream-reset", "-W", "error")
-    assert "2 passed, 1 warning" in output, output
-    assert "the reset has deleted parcels, which the session-scoped fixture parcels has created" in output
+def test_reset_refuses_only_to_delete_unasked_the_topics_that_a_test_still_needs(tmp_path):
+    more = """
+@pytest.mark.millstream_reset(keep_topics=False)
+def test_that_asks(parcels, millstream):
+    assert millstream.topics() == []
+
+@pytest.fixture(scope="session")
+def cards(millstream):
+    millstream.create_topic("cards")
+
+@pytest.mark.millstream_reset(False)
+def test_last_user_of_the_fixture(cards): ...
+
+def test_after_the_last_user(millstream):
+    assert millstream.topics() == []
+
+@pytest.mark.kafka_topic("orders")
+def test_mark_with_a_wrong_argument(kafka_topic): ...
+"""
+    (tmp_path / "test_application.py").write_text(TESTS_WITH_WIDE_FIXTURES + more)
+    output = run_application_tests(tmp_path, "--millstream-reset")
+    assert "4 passed, 2 errors" in output, output
+    assert "the reset would delete parcels, which the fixture parcels has created" in output
+    assert "an argument of the mark kafka_topic does not fit" in output
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("name", "value"), [("millstream_port", 1), ("millstream_secure", True), ("millstream_backup", "orders.backup")]
+)
+def test_no_test_runs_inside_cluster_run_without_the_cluster_that_it_asks_for(name, value, tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    fixture = f"import pytest\n@pytest.fixture(scope='session')\ndef {name}(): return {value!r}\n"
+    (tmp_path / "test_application.py").write_text(f"{fixture}def test(millstream): ...")
+    output = run_application_tests(tmp_path, around=[sys.executable, "-m", "millstream", "cluster", "run", "--"])
+    assert "1 error" in output, output
+    assert f"{name} cannot apply" in output
 
 
 @pytest.mark.exhaustive

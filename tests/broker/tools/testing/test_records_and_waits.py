@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import date
@@ -12,7 +11,7 @@ from types import MappingProxyType
 import aiokafka
 import pytest
 from confluent_kafka import Consumer, ShareConsumer
-from support.processes.confluent import DEADLINE_S, deliver, producer
+from support.processes.confluent import DEADLINE_S, deliver, poll_until, producer
 from support.waiting import wait_until
 
 import millstream
@@ -190,13 +189,13 @@ def test_timeout_says_why_a_group_lags(cluster, client, arguments, reason):
         cluster.wait_until_consumed(*arguments, timeout_s=0)
 
 
-@pytest.mark.filterwarnings("ignore:.*topic refunds does not exist")
 def test_group_is_not_at_the_end_before_it_has_noticed_a_subscribed_topic(cluster):
     async def scenario():
         options = {"bootstrap_servers": cluster.bootstrap, "group_id": "billing", "enable_auto_commit": False}
         async with aiokafka.AIOKafkaConsumer(**options) as reader:
             reader.subscribe(["orders", "refunds"])
-            await asyncio.to_thread(cluster.wait_until_consumed, "billing")
+            await asyncio.to_thread(cluster.wait_until_consumed, "billing", "orders")
+            await asyncio.to_thread(wait_until, reader.assignment, "the member has its partition")
 
             cluster.create_topic("refunds")
             cluster.produce("refunds", "one")
@@ -207,22 +206,19 @@ def test_group_is_not_at_the_end_before_it_has_noticed_a_subscribed_topic(cluste
     asyncio.run(scenario())
 
 
-def test_wait_warns_of_a_subscribed_topic_only_while_it_is_missing(cluster):
-    def warnings_of_wait(*topics):
-        with warnings.catch_warnings(record=True, action="always", category=UserWarning) as caught:
-            cluster.wait_until_consumed("billing", *topics)
-        return [(str(each.message), each.filename) for each in caught if each.category is UserWarning]
-
+def test_waits_fail_for_a_subscribed_topic_only_while_it_is_missing(cluster):
     settings = {"bootstrap.servers": cluster.bootstrap, "group.id": "billing", "group.protocol": "consumer"}
     with closing(Consumer(settings)) as reader:
         reader.subscribe(["orders", "ordres"])
+        poll_until(reader, reader.assignment)
+        cluster.wait_until_consumed("billing", "orders")
 
-        [(text, file)] = warnings_of_wait()
-        assert "topic ordres does not exist. Did you mean orders?" in text
-        assert file == __file__
-        assert warnings_of_wait("orders") == []
+        for wait in (cluster.wait_until_consumed, cluster.wait_for_group):
+            with pytest.raises(ClusterError, match=r"topic ordres does not exist\. Did you mean orders"):
+                wait("billing", timeout_s=0.5)
         cluster.create_topic("ordres")
-        assert warnings_of_wait() == []
+        poll_until(reader, lambda: len(reader.assignment()) == 2)
+        cluster.wait_until_consumed("billing")
 
 
 def test_share_group_is_at_the_end_when_it_has_acknowledged(cluster, client):
@@ -239,25 +235,26 @@ def test_share_group_is_at_the_end_when_it_has_acknowledged(cluster, client):
 
 
 @pytest.mark.parametrize(
-    ("records", "expected", "warning"),
+    "records", [("k", "v"), ("k", None), ("a", "b", "c"), ("k", "v", {"source": "shop"}), MappingProxyType({"k": "v"})]
+)
+def test_ambiguous_records_are_refused(cluster, records):
+    with pytest.raises(TypeError, match="tuple"):
+        cluster.produce("orders", records)
+    assert stored(cluster) == []
+
+
+@pytest.mark.parametrize(
+    ("records", "expected"),
     [
-        (("k", "v"), [(None, b"k"), (None, b"v")], "[(key, value)]"),
-        (("k", None), [(None, b"k"), (None, None)], "[(key, value)]"),
-        (MappingProxyType({"k": "v"}), [(None, b"k")], "items()"),
-        (["k", "v"], [(None, b"k"), (None, b"v")], None),
-        ((("k", "v"), ["l", "w"]), [(b"k", b"v"), (b"l", b"w")], None),
+        (["k", "v"], [(None, b"k"), (None, b"v")]),
+        (("one",), [(None, b"one")]),
+        ((("k", "v"), ["l", "w"]), [(b"k", b"v"), (b"l", b"w")]),
+        ({"k": "v"}.items(), [(b"k", b"v")]),
     ],
 )
-def test_ambiguous_records_keep_their_result_with_a_warning_that_fails_no_test(cluster, records, expected, warning):
-    with warnings.catch_warnings(record=True, action="error", category=UserWarning) as caught:
-        cluster.produce("orders", records)
+def test_records_with_one_meaning_are_written(cluster, records, expected):
+    cluster.produce("orders", records)
     assert stored(cluster) == expected
-    assert [(warning in str(each.message), each.filename) for each in caught] == ([(True, __file__)] if warning else [])
-
-
-def test_record_with_headers_needs_a_list(cluster):
-    with pytest.raises(TypeError, match="must be in a list"):
-        cluster.produce("orders", ("k", "v", {"source": "shop"}))
 
 
 def test_lists_and_bytes_become_settings_in_kafkas_format():
@@ -266,24 +263,18 @@ def test_lists_and_bytes_become_settings_in_kafkas_format():
 
 
 @pytest.mark.parametrize(
-    ("call", "warning"),
+    ("call", "reason"),
     [
         (lambda _: millstream.Cluster(settings={"broker.rack": None}), "leave the setting out"),
-        (lambda _: millstream.Cluster(settings={"setup.file": "a"}, setup="b"), "setup.file has no effect"),
+        (lambda _: millstream.Cluster(settings={"setup.file": "a"}, setup="b"), "only one set-up file"),
         (lambda cluster: cluster.silence("Fetch", node=2), "no node 2"),
-        (lambda cluster: cluster.silence("Fetch", group="billing"), "chosen by group"),
-        (lambda cluster: cluster.silence("Heartbeat", topic="orders"), "chosen by topic"),
-        (lambda cluster: cluster.silence("Vote", topic="orders"), "matches no request"),
-        (lambda cluster: cluster.silence("Fetch", seconds=1), "seconds has no effect"),
-        (lambda cluster: cluster.disconnect("Fetch", error="NOT_COORDINATOR"), "error has no effect"),
     ],
 )
-def test_argument_without_its_effect_gets_a_warning(cluster, call, warning):
-    with pytest.warns(UserWarning, match=warning):
+def test_argument_without_its_effect_is_refused(cluster, call, reason):
+    with pytest.raises((TypeError, ClusterError), match=reason):
         call(cluster)
 
 
-def test_faults_that_can_match_get_no_warning(cluster, recwarn):
-    cluster.delay("OffsetCommit", seconds=1, topic="orders", group="billing", node=1)
-    cluster.fail("FindCoordinator", error="NOT_COORDINATOR", group="billing")
-    assert not recwarn.list
+def test_faults_that_can_match_are_accepted(cluster):
+    assert cluster.delay("OffsetCommit", seconds=1, topic="orders", group="billing", node=1).applied == 0
+    assert cluster.fail("FindCoordinator", error="NOT_COORDINATOR", group="billing").applied == 0

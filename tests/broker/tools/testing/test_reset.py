@@ -439,3 +439,17 @@ def test_clients_are_served_after_a_refused_reset():
 def test_reset_refuses_a_cluster_that_is_not_started_or_has_a_backup(options, reason):
     with pytest.raises(millstream.ClusterError, match=reason):
         millstream.Cluster(**options).reset()
+
+
+@pytest.mark.exhaustive
+def test_reset_refuses_only_the_data_that_the_cluster_has_found_in_its_directory(tmp_path):
+    first = millstream.Cluster(directory=tmp_path)
+    first.start().close()
+    with first:
+        first.reset()
+        first.produce("orders", "kept")
+
+    with millstream.Cluster(directory=tmp_path) as second:
+        with pytest.raises(millstream.ClusterError, match="had before this cluster used it"):
+            second.reset()
+        assert [each.value for each in second.records("orders")] == [b"kept"]
