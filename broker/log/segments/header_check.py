@@ -1,7 +1,7 @@
 """Checks old batches before a read returns them.
 
 Most clients verify no checksum, so a read does. It skips the batches that this process has written or verified, for as
-long as their segment stays in the page cache (`Segment.verified`). The headers are checked in each read.
+long as they stay in the page cache (`Segment.verified`). The headers are checked in each read.
 
 No checksum covers the base offset, the length and the leader epoch, so a reader would believe wrong ones.
 
