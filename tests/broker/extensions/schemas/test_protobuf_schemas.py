@@ -232,7 +232,7 @@ def test_values_are_read_with_a_map_as_java_writes_it_and_a_type_that_is_not_imp
     text = f'syntax = "proto3"; message Order {{ repeated .Order.AtEntry at = 1; {entry} }}'
     values = ProtobufValues(parse_protobuf(text, {}).serialized(), {})
 
-    assert values.read(b"".join(values.write({"at": {"a": "1s"}}))) == ({"at": {"a": "1s"}}, None)
+    assert values.read(b"".join(values.write({"at": {"a": "1s"}}))) == ({"at": {"a": "1s"}}, {})
 
 
 def test_option_in_several_statements_is_the_same_as_in_one_value() -> None:
