@@ -190,8 +190,8 @@ class NodeSettings:
     )
     setup_file: str = string(
         "",
-        "A set-up file with topics, groups, users and more. The broker applies it at every start, and is not ready "
-        "before. Kafka does not have this setting.",
+        "A set-up file with topics, groups, users and more. A start applies what has changed in it, before the broker "
+        "is ready. Kafka does not have this setting.",
     )
     create_topics: str = string(
         "",

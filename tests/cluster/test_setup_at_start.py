@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import time
@@ -67,12 +68,42 @@ def test_records_are_written_once_and_nodes_restart_while_another_is_down(file, 
         cluster.kill(3)
         cluster.stop(1)
         file.write_text(file.read_text().replace("topics:\n", "topics:\n  new: {records: numbers.txt}\n"))
+        with open(tmp_path / "numbers.txt", "ab") as numbers:
+            numbers.write(b"30:30\n")
         cluster.start(1)
 
-        assert len(cluster.records("new")) == len(NUMBERS)
+        assert len(cluster.records("new")) == len(NUMBERS) + 1
         assert "the first records of single are checked at the next start" in cluster.log_tail(200)
         cluster.start(3)
         assert values(cluster, "orders") == values(cluster, "single") == NUMBERS
+
+
+def test_manual_changes_outlast_a_rolling_change_of_the_file_and_a_replaced_disk(file, capfd):
+    def command(text):
+        capfd.readouterr()
+        assert run([*text.split(), "-b", cluster.bootstrap]) == 0
+        return capfd.readouterr().out
+
+    text = "topics: {orders: {settings: {retention.ms: DAYS}}}\nusers: {intern: {password: of-intern}}"
+    file.write_text(text.replace("DAYS", "1d"))
+    with millstream.Cluster(nodes=3, setup=file) as cluster:
+        command("users delete intern")
+        file.write_text(text.replace("DAYS", "2d"))
+        cluster.stop(1)
+        cluster.start(1)
+        assert "172800000" in command("configs describe topic orders --json")
+        command("configs alter topic orders --set retention.ms=123456789000")
+
+        cluster.stop(2)
+        cluster.start(2)
+        cluster.wait_until_in_sync("orders")
+        cluster.stop(3)
+        shutil.rmtree(cluster.directory / "node-3" / "data")
+        cluster.start(3)
+        cluster.wait_until_in_sync("orders")
+
+        assert "123456789000" in command("configs describe topic orders --json")
+        assert "intern" not in command("users list")
 
 
 def test_new_cluster_is_not_ready_and_says_why_until_its_third_node_comes(file, tmp_path, capfd):

@@ -36,7 +36,7 @@ from millstream.wal import CorruptionError, OsFilesystem
 # The directory of step 2, inside the data directory.
 INCOMPLETE_PARTITIONS = "partitions.incomplete"
 # The files of a node that do not describe its partitions.
-OF_THE_NODE = ("meta.properties", "first-users", "metadata-offset-checkpoint", LINEAGE_FILE)
+OF_THE_NODE = ("meta.properties", "first-users", "applied-setup", "metadata-offset-checkpoint", LINEAGE_FILE)
 
 Ranges = dict[TopicPartition, tuple[int, int]]
 

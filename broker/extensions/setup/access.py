@@ -10,7 +10,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.quotas import Entity, alter_quotas, comparable, describe_quotas
 from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, alter_user, describe_users
 from millstream.broker.extensions.setup.description import Place, Quota, User
-from millstream.broker.extensions.setup.plan import Change, Plan, refused_at
+from millstream.broker.extensions.setup.plan import Change, Plan, Step, refused_at
 from millstream.broker.security import Acl, PatternType, word_of
 
 ACLS_PER_REQUEST = 1000
@@ -40,29 +40,30 @@ def plan_quotas(plan: Plan, client: Client, quotas: Mapping[Entity, Quota]) -> N
 def plan_users(plan: Plan, client: Client, users: Mapping[str, User], matches: PasswordCheck) -> None:
     """Plan the changes of users.
 
-    A stored password cannot be read, so `matches` tests the wanted one. If no test is possible, the stored password
-    stays."""
+    A stored password cannot be read, so `matches` tests the wanted one. If no test is possible, the password is set
+    anyway."""
     present = describe_users(client) if users else {}
     untested = []
     for name, user in users.items():
         iterations = present.get(name, {})
         logins = {each: matches(each, name, user.password) for each in user.mechanisms if each in iterations}
-        if set(logins.values()) == {None}:
-            untested.append(name)
-        mechanisms = [each for each in user.mechanisms if False in logins.values() or each not in iterations]
+        different = [each for each in user.mechanisms if False in logins.values() or each not in iterations]
         # Change the mechanisms with a wrong password last. If this run stops halfway, the next run then still finds a
         # wrong password, and changes all mechanisms again.
-        mechanisms.sort(key=lambda each: logins.get(each) is False)
+        mechanisms = sorted(different, key=lambda each: logins.get(each) is False)
+        if set(logins.values()) == {None}:
+            untested.append(name)
+            mechanisms = list(user.mechanisms)
         if mechanisms:
             credentials = [
                 Credential(each, iterations.get(each, ITERATIONS_DEFAULT), user.password) for each in mechanisms
             ]
             change = Change("alter" if iterations else "create", "user", name, f"password for {', '.join(mechanisms)}")
-            plan.add(change, partial(alter_user, client, name, set=credentials))
+            plan.steps.append(Step(change, partial(alter_user, client, name, set=credentials), bool(different)))
     if untested:
         plan.notes.append(
-            f"The password of {', '.join(untested)} was not compared, because this listener has no login with SCRAM. "
-            "To change it, use `millstream users set`"
+            f"The password of {', '.join(untested)} cannot be compared without a login with SCRAM, so `apply` sets it "
+            "each time"
         )
 
 

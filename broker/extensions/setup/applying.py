@@ -31,8 +31,14 @@ COMPARE_INTERVAL_S = 0.05
 def plan_setup(setup: Setup, bootstrap: Bootstrap, *, registry: str | None = None) -> Outcome:
     """What `apply_setup` would do. It raises the same errors, and changes nothing."""
     with closing(Client(bootstrap)) as client:
-        plan = _comparison(setup, client, _registry(setup, client, registry), partial(is_password, client))()
-    return Outcome([step.change for step in plan.steps], plan.conflicts, plan.notes, plan.warnings)
+        return plan_with(setup, client, _registry(setup, client, registry), matches=partial(is_password, client))
+
+
+def plan_with(setup: Setup, client: Client, registry: RegistryClient | None, *, matches: PasswordCheck) -> Outcome:
+    """What `apply_with` would do."""
+    plan = _comparison(setup, client, registry, matches)()
+    changes = [step.change for step in plan.steps if step.is_difference]
+    return Outcome(changes, plan.conflicts, plan.notes, plan.warnings)
 
 
 def apply_setup(
@@ -69,20 +75,20 @@ def apply_with(
     def make(steps: list[Step]) -> None:
         for step in steps:
             tried.add(_purpose(step.change))
-            if step.make() is not False:
+            if step.make() is not False and step.is_difference:
                 outcome.changes.append(step.change)
                 on_change(step.change)
 
     deadline = 0.0
-    while plan.steps:
-        if new := [step for step in plan.steps if _purpose(step.change) not in tried]:
+    while steps := [step for step in plan.steps if step.is_difference or _purpose(step.change) not in tried]:
+        if new := [step for step in steps if _purpose(step.change) not in tried]:
             for_topics = [step for step in new if step.change.kind == "topic"]
             make(for_topics)
-            wait_for_topics(client, [setup.topics[name] for name in {step.change.name for step in for_topics}])
+            wait_for_topics(client, {step.change.name: plan.partition_counts[step.change.name] for step in for_topics})
             make([step for step in new if step.change.kind != "topic"])
             deadline = monotonic_s() + client.bootstrap.timeout_s
         elif monotonic_s() > deadline:
-            raise ClientError(f"the cluster accepted a change, but does not show it: {plan.steps[0].change}")
+            raise ClientError(f"the cluster accepted a change, but does not show it: {steps[0].change}")
         else:
             time.sleep(COMPARE_INTERVAL_S)
         plan = compare()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.quotas import Entity
 from millstream.broker.config import ConfigError
 from millstream.broker.config.definition import nearest_name
@@ -54,13 +55,16 @@ class Setting:
 
 @dataclass(frozen=True, slots=True)
 class RecordsFile:
-    """A file with the records that a new topic is filled with, in an input format of `millstream produce`."""
+    """A file with the records that a new topic is filled with, in an input format of `millstream produce`.
+
+    A `partitioner` overrules the partitions of keys."""
 
     place: Place
     path: str
     format: InputFormat = InputFormat.VALUE
     key_separator: str | None = None
     is_as_written: bool = False
+    partitioner: Partitioner | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -64,7 +64,7 @@ class FirstRecords:
             records.check()
             rest = "" if missing == records.count else "the last "
             change = Change("write", "records", topic.name, f"{rest}{count_text(missing, 'record')} of {records.path}")
-            plan.add(change, partial(self._write, topic, topic.records, state))
+            plan.add(change, partial(self._write, topic, topic.records, state, plan.partition_counts[topic.name]))
 
     def write_again(self, topic: Topic, state: TopicState) -> None:
         """Write all records to a topic that a reset has emptied.
@@ -87,8 +87,8 @@ class FirstRecords:
             self._files[topic] = (purpose, read_records(file, encoders, state.partitions, state.settings, into))
         return self._files[topic][1]
 
-    def _write(self, topic: Topic, file: RecordsFile, state: TopicState) -> bool:
-        wait_for_topics(self._client, [topic])
+    def _write(self, topic: Topic, file: RecordsFile, state: TopicState, partitions_min: int) -> bool:
+        wait_for_topics(self._client, {topic.name: partitions_min})
         partitions = len(self._client.partitions(topic.name))
         state = replace(state, present_partitions=partitions, partitions=partitions)
         by_partition: defaultdict[int, PackedRecords] = defaultdict(PackedRecords)

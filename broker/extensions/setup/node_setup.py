@@ -1,13 +1,14 @@
 """Applies the set-up of a node at its start: the file of setup.file, and the topics of create.topics.
 
-The node reports that it is ready only after that. Every node of a cluster applies the whole set-up, so none waits for
+The node reports that it is ready only after that. It applies the entries of the file that have changed since its last
+start (applied_setup.py), so an operator's changes stay. Every node of a cluster does so itself, and none waits for
 another one to be ready. A thread does the work, with the clients of own_client.py.
 
 | what happens | the node |
 |---|---|
 | a broker or a leader is missing | tries again. Its log and its health check say why |
 | the cluster refuses something | stops |
-| something cannot be changed, such as too many partitions | warns |
+| something cannot be changed, such as too many partitions, or an operator has changed it | warns |
 | the first records of a topic that the node had before cannot be checked | warns: their broker may be down for long |
 
 The listeners stay closed meanwhile, so that no client auto-creates a topic with default settings first. There are two
@@ -24,7 +25,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryRefused
@@ -34,11 +35,12 @@ from millstream.broker.controller.placement import REPLICAS_MAX_BY_DEFAULT
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.setup import Change, Setup, SetupError
-from millstream.broker.extensions.setup.applying import apply_with
+from millstream.broker.extensions.setup.applied_setup import AppliedSetup
+from millstream.broker.extensions.setup.applying import apply_with, plan_with
 from millstream.broker.extensions.setup.node_checks import StartSetup
 from millstream.broker.extensions.setup.own_client import OwnClient, OwnConnections, OwnRegistry
 from millstream.broker.handler_support import Services
-from millstream.broker.metadata import MetadataImage
+from millstream.broker.metadata import MetadataImage, name_some
 from millstream.broker.network import Address, Dispatcher
 from millstream.broker.security import SCRAM_MECHANISMS, credential_of, salt_password
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError
@@ -47,6 +49,8 @@ if TYPE_CHECKING:
     from millstream.broker.extensions.schemas.registry import SchemaRegistry
 
 logger = logging.getLogger(__name__)
+
+T = TypeVar("T")
 
 CLOSED_S_MAX = 20.0
 # How long new topics wait for the other nodes of a starting cluster, so that these get their share of the replicas.
@@ -121,48 +125,68 @@ class NodeSetup:
             changed.clear()
 
     async def _apply(self) -> None:
-        of_file = self._setup.of_file
+        services, of_file = self._services, self._setup.of_file
+        if not services.config.setup_file:
+            await self._apply_changes(lambda image: of_file)
+        else:
+            filesystem, former, image = services.logs.disk.filesystem, self._former, services.metadata.image
+            read = partial(AppliedSetup, of_file, filesystem, services.config, former=former, image=image)
+            applied = await self._in_thread(read)
+            unchecked = await self._apply_changes(applied.changes)
+            await self._in_thread(partial(applied.store, without_records=unchecked))
+            if applied.changes(image) != of_file:
+                await self._in_thread(self._warn_of_differences)
+        logger.info("the set-up is applied")
+
+    async def _apply_changes(self, changes_for: Callable[[MetadataImage], Setup]) -> Collection[str]:
+        """Returns the topics whose first records could not be checked."""
+        metadata = self._services.metadata
+        changes = changes_for(metadata.image)
         # Apply users and ACLs first, because this node may need them to reach the other nodes.
-        await self._repeat(lambda: Setup(users=of_file.users, acls=of_file.acls))
-        if self._main_part().topics.keys() - self._services.metadata.image.topics_by_name.keys():
+        await self._repeat(lambda: Setup(users=changes.users, acls=changes.acls))
+        if self._main_part(changes).topics.keys() - metadata.image.topics_by_name.keys():
             with suppress(TimeoutError):
                 async with asyncio.timeout(OTHER_BROKERS_S_MAX):
                     await self._wait_until(partial(_has_expected_brokers, self._services))
-        former = [name for name in of_file.topics if self._is_former(name)]
-        await self._repeat(partial(self._main_part, without_records=former))
-        await self._complete_records(former)
-        logger.info("the set-up is applied")
+        former = [name for name in changes.topics if self._is_former(name)]
+        await self._repeat(lambda: self._main_part(changes_for(metadata.image), without_records=former))
+        return await self._complete_records(changes, former)
 
     def _is_former(self, topic: str) -> bool:
-        return topic in self._former.topics_by_name and topic in self._services.metadata.image.topics_by_name
+        """A topic without a leader is no new one either, although a node with a new disk has not had it."""
+        if (found := self._services.metadata.image.topics_by_name.get(topic)) is None:
+            return False
+        return topic in self._former.topics_by_name or any(each.leader < 0 for each in found.partitions)
 
-    def _main_part(self, without_records: Collection[str] = ()) -> Setup:
+    def _main_part(self, changes: Setup, without_records: Collection[str] = ()) -> Setup:
         """The set-up without users and ACLs. Unlike the file, create.topics does not change a topic that exists."""
-        existing = self._services.metadata.image.topics_by_name
-        of_file = self._setup.of_file
-        topics = {name: topic for name, topic in self._setup.of_variable.topics.items() if name not in existing}
-        topics |= of_file.topics
+        others = {*self._services.metadata.image.topics_by_name, *self._setup.of_file.topics}
+        topics = {name: topic for name, topic in self._setup.of_variable.topics.items() if name not in others}
+        topics |= changes.topics
         topics |= {name: replace(topics[name], records=None) for name in without_records}
-        return replace(of_file, topics=topics, users={}, acls={})
+        return replace(changes, topics=topics, users={}, acls={})
 
-    async def _complete_records(self, names: Collection[str]) -> None:
-        """Write the missing first records of these topics.
+    async def _complete_records(self, changes: Setup, names: Collection[str]) -> Collection[str]:
+        """Write the missing first records of these topics. Returns those that could not be checked.
 
         An earlier start may have stopped before it had written all records. Or records may have been added to the
         topic's entry in the set-up file since then."""
-        of_file, existing = self._setup.of_file, self._services.metadata.image.topics_by_name
-        topics = {}
+        existing = self._services.metadata.image.topics_by_name
+        topics, unchecked = {}, []
         for name in names:
-            if of_file.topics[name].records is None:
+            if changes.topics[name].records is None:
                 continue
             if name in existing and all(partition.leader >= 0 for partition in existing[name].partitions):
-                topics[name] = replace(of_file.topics[name], partitions=None, replicas=None)
+                topics[name] = replace(changes.topics[name], partitions=None, replicas=None)
             else:
                 _warn_of_records([name], "a partition has no leader")
+                unchecked.append(name)
         try:
-            await self._attempt(Setup(topics=topics, schemas=of_file.schemas if topics else {}))
+            await self._attempt(Setup(topics=topics, schemas=changes.schemas if topics else {}))
         except (ClientError, KafkaError, ProtocolError) as error:
             _warn_of_records(topics, _reason(error))
+            unchecked += topics
+        return unchecked
 
     async def _repeat(self, part: Callable[[], Setup]) -> None:
         """Apply a part of the set-up, and retry after temporary errors.
@@ -197,7 +221,10 @@ class NodeSetup:
 
     async def _attempt(self, setup: Setup) -> None:
         if setup != Setup():
-            await asyncio.wrap_future(self._thread.submit(self._apply_blocking, setup))
+            await self._in_thread(partial(self._apply_blocking, setup))
+
+    async def _in_thread(self, work: Callable[[], T]) -> T:
+        return await asyncio.wrap_future(self._thread.submit(work))
 
     def _apply_blocking(self, setup: Setup) -> None:
         with closing(OwnClient(self._connections, self._address, self._services)) as client:
@@ -209,6 +236,22 @@ class NodeSetup:
             logger.warning("set-up: %s", warning)
         for note in outcome.notes:
             logger.info("set-up: %s", note)
+
+    def _warn_of_differences(self) -> None:
+        """Compare the entries that this start has left alone. Schemas and records would need leaders."""
+        topics = {name: replace(topic, records=None) for name, topic in self._setup.of_file.topics.items()}
+        setup = replace(self._setup.of_file, topics=topics, schemas={})
+        try:
+            with closing(OwnClient(self._connections, self._address, self._services)) as client:
+                outcome = plan_with(setup, client, None, matches=partial(is_stored_password, self._services))
+        except _FAILURES as error:
+            logger.warning("the cluster cannot be compared with the set-up file: %s", _reason(error))
+            return
+        if differences := [f"[{each}]" for each in (*outcome.changes, *outcome.conflicts)]:
+            logger.warning(
+                "the cluster differs from the set-up file, and this start leaves that to `millstream apply`: %s",
+                name_some(differences),
+            )
 
     def _log(self, change: Change) -> None:
         """Log a change that the set-up has made.

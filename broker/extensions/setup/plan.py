@@ -59,10 +59,11 @@ class Step:
     """A change, and the function that makes it.
 
     `make` returns False if another node or command that applies the set-up has made the change first. It returns True
-    or None if it has made the change itself."""
+    or None if it has made the change itself. A step that is no known difference is made once, and is not reported."""
 
     change: Change
     make: Callable[[], bool | None]
+    is_difference: bool = True
 
 
 @dataclass(slots=True)
@@ -70,6 +71,8 @@ class Plan:
     """The steps that apply a set-up. Making a plan changes nothing."""
 
     steps: list[Step] = field(default_factory=list)
+    # The partitions that each topic has at least after the steps.
+    partition_counts: dict[str, int] = field(default_factory=dict)
     conflicts: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)

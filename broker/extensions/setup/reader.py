@@ -12,6 +12,7 @@ from itertools import product
 
 from millstream.broker.amounts import plain_duration
 from millstream.broker.client.acls import CONSUMER_OPERATIONS, PRODUCER_OPERATIONS, acls_for
+from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
 from millstream.broker.client.registry import LEVELS, SCHEMA_TYPES, type_of_file
 from millstream.broker.config.text_files import TextFileError, read_text_file
@@ -177,7 +178,7 @@ def _settings(node: Node | None, likely: LikelyMistakes) -> dict[str, Setting]:
 def _records(node: Node) -> RecordsFile:
     if not isinstance(node.value, dict):
         return RecordsFile(node.place, _path(node), is_as_written=node.style == AS_WRITTEN)
-    given = node.fields(("file", "format", "key_separator"))
+    given = node.fields(("file", "format", "key_separator", "partitioner"))
     if "file" not in given:
         raise node.mistake("records needs a `file`")
     kind = InputFormat(given["format"].word(list(InputFormat))) if "format" in given else InputFormat.VALUE
@@ -186,7 +187,9 @@ def _records(node: Node) -> RecordsFile:
         raise given["key_separator"].mistake("key_separator must not be empty")
     if separator is not None and kind is InputFormat.JSON:
         raise given["key_separator"].mistake("lines of the format json have their own keys: remove key_separator")
-    return RecordsFile(node.place, _path(given["file"]), kind, separator, given["file"].style == AS_WRITTEN)
+    partitioner = Partitioner(given["partitioner"].word(list(Partitioner))) if "partitioner" in given else None
+    path, is_as_written = _path(given["file"]), given["file"].style == AS_WRITTEN
+    return RecordsFile(node.place, path, kind, separator, is_as_written, partitioner)
 
 
 # --- schemas -------------------------------------------------------------------------------------------------------

@@ -12,12 +12,13 @@ from dataclasses import dataclass
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.line_files import InvalidLine, LineChecks, read_numbered_lines
+from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.producer import BATCH_BYTES, InvalidRecord, size_of
+from millstream.broker.client.retention import oldest_writable_ms
 from millstream.broker.extensions.schemas.values.framing import SIDES
 from millstream.broker.extensions.schemas.values.record_lines import Encoders, InputFormat, InputRecord, line_parser
 from millstream.broker.extensions.setup.description import AS_WRITTEN, Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.subjects import NO_ID
-from millstream.protocol.partitioner import partition_of
 from millstream.protocol.records import Record, build_batch
 
 # The limits of a records file. A run that writes the records has all of them in memory, so that they fit their digest
@@ -25,8 +26,6 @@ from millstream.protocol.records import Record, build_batch
 FILE_BYTES_MAX = 64 * 1024 * 1024
 RECORDS_MAX = 1_000_000
 MESSAGE_BYTES_DEFAULT = 1024 * 1024
-# A record gets a warning if its timestamp has used up this part of the topic's retention.
-RETENTION_USED_MAX = 0.9
 _SCHEMA_ADVICE = {side: f"add the subject TOPIC-{side} to `schemas`" for side in SIDES}
 
 Settings = Mapping[str, str | None]
@@ -37,7 +36,7 @@ class FileSummary:
     """What a plan must know about the records of a file.
 
     `counts` has their number for each partition. `digest` is a hash of the lines and their partitions.
-    `refusal` is for the first record that the topic would refuse, or that its schema would store as a wrong value.
+    `refusal` is for the first record that the topic would refuse or delete, or that would be stored as a wrong value.
     It only counts while records are missing, so that a node whose topic is filled still starts."""
 
     path: str
@@ -79,14 +78,11 @@ class _TopicRules:
 
     def __init__(self, settings: Settings, now_ms: int) -> None:
         self._needs_keys, self._bytes_max = is_compacted(settings), message_bytes_max(settings)
-        self._times, self.kept_from_ms = range(2**63), 0
+        self._times, self._kept_from_ms = range(2**63), oldest_writable_ms(settings, now_ms)
         if (settings.get("message.timestamp.type") or "").strip() == "LogAppendTime":
             return
         before, after = (int(settings.get(f"message.timestamp.{side}.max.ms") or 2**63) for side in ("before", "after"))
         self._times = range(max(0, now_ms - before), now_ms + after + 1)
-        retention_ms = int(settings.get("retention.ms") or -1)
-        if retention_ms >= 0 and "delete" in (settings.get("cleanup.policy", "delete") or ""):
-            self.kept_from_ms = now_ms - int(retention_ms * RETENTION_USED_MAX)
 
     def problem(self, record: Record) -> str | None:
         if self._needs_keys and record.key is None:
@@ -95,6 +91,11 @@ class _TopicRules:
             return f"the record is larger than the topic's max.message.bytes={self._bytes_max}"
         if record.timestamp not in self._times:
             return "the timestamp is outside message.timestamp.before.max.ms or .after.max.ms of the topic"
+        if record.timestamp < self._kept_from_ms:
+            return (
+                "the timestamp is older than the topic's retention, so the record would be deleted within minutes. Set "
+                "`retention.ms: -1` for the topic, or remove the timestamps"
+            )
         return None
 
 
@@ -119,26 +120,20 @@ def read_records(
     counts: Counter[int] = Counter()
     digest = hashlib.sha256()
     now_ms, size_bytes = time.time_ns() // 1_000_000, 0
-    rules, refusal, has_old_record = _TopicRules(settings, now_ms), None, False
+    rules, refusal = _TopicRules(settings, now_ms), None
     warnings: list[str] = []
     wrong_values: list[str] = []
     for number, line, given in _parsed(file, encoders, partitions, warnings.append, wrong_values.append):
         partition = given.partition
-        if partition is None:
-            partition = (
-                size_bytes // BATCH_BYTES % partitions if given.key is None else partition_of(given.key, partitions)
-            )
+        if partition is None and given.key is not None:
+            partition = (file.partitioner or Partitioner.JAVA).partition_of(given.key, partitions)
+        elif partition is None:
+            partition = size_bytes // BATCH_BYTES % partitions
         timestamp = now_ms if given.timestamp is None else given.timestamp
         record = Record(0, timestamp, given.key, given.value, list(given.headers))
         if refusal is None and (problem := wrong_values[0] if wrong_values else rules.problem(record)):
             refusal = SetupError(Place(file.path, number), problem)
         wrong_values.clear()
-        if not has_old_record and timestamp < rules.kept_from_ms:
-            has_old_record = True
-            warnings.append(
-                f"{Place(file.path, number)}: the timestamp is so old that retention deletes the record, and it is "
-                "written only once. Set `retention.ms: -1` for the topic, or remove the timestamps"
-            )
         if into is not None:
             into[partition].append(record)
         counts[partition] += 1
@@ -188,6 +183,8 @@ def _parsed(
                 continue
             if (count := count + 1) > RECORDS_MAX:
                 raise ClientError(f"{file.path} has more than {RECORDS_MAX:,} records: use `millstream produce`")
+            if file.partitioner is not None and record.key is not None:
+                record = record._replace(partition=None)
             if record.partition is not None and not 0 <= record.partition < partitions:
                 raise InvalidRecord(f"the topic has no partition {record.partition}")
             yield number, line, record

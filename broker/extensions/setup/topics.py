@@ -11,11 +11,13 @@ from functools import partial
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import Alterations, alter_configs, describe_many_configs
 from millstream.broker.client.errors import Unreachable, check
+from millstream.broker.client.partitioners import is_filled, is_filled_and_compacted
 from millstream.broker.client.topics import add_partitions, create_topic
 from millstream.broker.config.group_configs import ACCEPTED_GROUP_DEFINITIONS, DEAD_LETTER_QUEUE
 from millstream.broker.config.topic_configs import REMOVED_TOPIC_SETTINGS, TOPIC_DEFINITIONS
 from millstream.broker.extensions.setup.description import Group, Setting, SetupError, Topic, suggestion
 from millstream.broker.extensions.setup.plan import Change, Plan, refused_at
+from millstream.broker.metadata import SCHEMAS
 from millstream.broker.text import count_text
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ConfigSource, ConfigType, ResourceType
@@ -83,7 +85,9 @@ def _existing(client: Client, names: Sequence[str]) -> dict[str, MetadataRespons
 
 
 def _plan_new(plan: Plan, client: Client, topic: Topic) -> TopicState:
-    settings = _values(topic.settings)
+    # With the broker's default policy, retention would delete the registered schemas.
+    settings = ({"cleanup.policy": "compact"} if topic.name == SCHEMAS else {}) | _values(topic.settings)
+    plan.partition_counts[topic.name] = topic.partitions.number if topic.partitions else 1
     create = partial(
         create_topic,
         client,
@@ -92,7 +96,7 @@ def _plan_new(plan: Plan, client: Client, topic: Topic) -> TopicState:
         replication_factor=topic.replicas.number if topic.replicas else BROKER_DEFAULT,
         configs=settings,
     )
-    state = TopicState(0, topic.partitions.number if topic.partitions else 1, settings)
+    state = TopicState(0, plan.partition_counts[topic.name], settings)
     with _refused(topic, TOPIC_DEFINITIONS), _unless(ErrorCode.TOPIC_ALREADY_EXISTS):
         result = create(validate_only=True)
         defaults = {each.name: each.value for each in result.configs or ()}
@@ -124,7 +128,16 @@ def _plan_existing(
     if wanted > present:
         add = partial(_add_partitions, client, topic, wanted)
         add(validate_only=True)
-        plan.add(Change("alter", "topic", topic.name, f"{wanted} partitions (was {present})"), add)
+        if not _would_move_keys(client, topic):
+            plan.add(Change("alter", "topic", topic.name, f"{wanted} partitions (was {present})"), add)
+        else:
+            plan.conflicts.append(
+                f"{(topic.partitions or topic).place}: topic {topic.name} has {present} partitions, not {wanted}. More "
+                "would move its keys, and compaction would keep their old values for ever. If you accept that, run "
+                f"`millstream topics alter {topic.name} --partitions {wanted}`"
+            )
+            wanted = present
+    plan.partition_counts[topic.name] = max(present, wanted)
     replicas = {len(partition.replica_nodes) for partition in found.partitions}
     if topic.replicas and replicas != {topic.replicas.number}:
         plan.conflicts.append(
@@ -137,6 +150,13 @@ def _plan_existing(
     return TopicState(present, max(present, wanted), settings)
 
 
+def _would_move_keys(client: Client, topic: Topic) -> bool:
+    """Whether an existing topic has records, and is compacted after the plan."""
+    if (policy := topic.settings.get("cleanup.policy")) is None:
+        return is_filled_and_compacted(client, topic.name)
+    return "compact" in policy.value and is_filled(client, topic.name)
+
+
 def _add_partitions(client: Client, topic: Topic, count: int, *, validate_only: bool = False) -> bool:
     with _refused(topic, TOPIC_DEFINITIONS):
         try:
@@ -146,17 +166,17 @@ def _add_partitions(client: Client, topic: Topic, count: int, *, validate_only: 
                 raise
             # Another run may have added the partitions, so wait for them. If they do not appear, raise the first error.
             try:
-                wait_for_topics(client, [topic])
+                wait_for_topics(client, {topic.name: count})
             except KafkaError:
                 raise error from None
             return False
     return True
 
 
-def wait_for_topics(client: Client, topics: Sequence[Topic]) -> None:
-    """Wait until each broker that can be reached knows all partitions of these topics."""
+def wait_for_topics(client: Client, topics: Mapping[str, int]) -> None:
+    """Wait until each broker that can be reached knows so many partitions of these topics."""
     request = MetadataRequest(
-        topics=[MetadataRequestTopic(name=topic.name) for topic in topics], allow_auto_topic_creation=False
+        topics=[MetadataRequestTopic(name=name) for name in topics], allow_auto_topic_creation=False
     )
 
     def check_broker(node_id: int) -> None:
@@ -166,9 +186,9 @@ def wait_for_topics(client: Client, topics: Sequence[Topic]) -> None:
             client.disconnect()
             return
         counts = {found.name: len(found.partitions) for found in response.topics}
-        for topic in topics:
-            if counts.get(topic.name, 0) < (topic.partitions.number if topic.partitions else 1):
-                message = f"broker {node_id} does not know all partitions of topic {topic.name} yet"
+        for name, count in topics.items():
+            if counts.get(name, 0) < count:
+                message = f"broker {node_id} does not know all partitions of topic {name} yet"
                 raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, message)
 
     for node_id in client.retry(client.brokers) if topics else ():

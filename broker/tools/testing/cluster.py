@@ -42,7 +42,7 @@ class Cluster(ClusterClient):
     With `restore`, the cluster begins with a copy of the backup in this directory, which `millstream backup` made. Each
     node has a replica of every partition. The backup does not change.
 
-    `setup` is a set-up file with topics, groups and more. Each node applies it whenever it starts.
+    `setup` is a set-up file with topics, groups and more. A restart applies only what has changed in it.
 
     `port` is that of node 1, and the other nodes use the ports after it. By default, all get free ports.
 

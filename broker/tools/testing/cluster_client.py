@@ -104,16 +104,30 @@ class ClusterClient:
 
         self._ask(lambda client: topics.delete_topic(client, topic))
 
-    def produce(self, topic: str, records: Records | Any, *, headers: Headers = (), encode: bool = False) -> None:
+    def produce(
+        self,
+        topic: str,
+        records: Records | Any,
+        *,
+        headers: Headers = (),
+        encode: bool = False,
+        partitioner: str | None = None,
+    ) -> None:
         """Write records: `cluster.produce("orders", ["one coffee", ("table 7", "two teas")])`.
 
         `records` is one value, or a list of values and of tuples with key, value and, if wanted, headers. `headers` are
         added to every record. Text is encoded as UTF-8. Returns when all in-sync replicas have the records.
 
-        With `encode`, keys and values are written with the latest schemas of the subjects TOPIC-key and TOPIC-value."""
+        With `encode`, keys and values are written with the latest schemas of the subjects TOPIC-key and TOPIC-value.
+
+        `partitioner` is "java" or "librdkafka": the client whose default places the keys. Without it, Java's does, and
+        ClusterError is raised if the keys in the topic do not fit it."""
+        from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
         from millstream.broker.client.producer import Producer
         from millstream.broker.tools.testing.topic_records import require_topic
 
+        if partitioner not in (None, *Partitioner):
+            raise ValueError(f'partitioner is "java" or "librdkafka", not {partitioner!r}')
         shared = header_list(headers)
         if encode:
             from millstream.broker.tools.testing.schema_records import encode_records
@@ -124,7 +138,11 @@ class ClusterClient:
 
         def write(client: Client) -> None:
             require_topic(client, topic, lambda: self._serving(client))
-            producer = Producer(client, topic)
+            producer = Producer(client, topic, partitioner=Partitioner(partitioner or Partitioner.JAVA))
+            check = PartitionerCheck(client, topic)
+            for key, value, _ in () if partitioner else parts:
+                if key is not None and (reason := check.refusal(is_tombstone=value is None)):
+                    raise ClusterError(f'{reason}. Pass partitioner="librdkafka" or partitioner="java"')
             for number, (key, value, own) in enumerate(parts):
                 producer.add(key, value, own + shared, number=number)
             producer.flush()

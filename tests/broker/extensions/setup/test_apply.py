@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka.admin import AdminClient, ConfigResource
 from support.processes.broker_process import BrokerProcess
+from support.processes.ports import free_ports
 
 from millstream.broker.client.client import Bootstrap, Client
 from millstream.broker.tools.cli.app import run
@@ -140,15 +141,52 @@ def test_setting_that_the_broker_ignores_is_no_difference(apply, start_broker):
     assert apply(broker, text, "--dry-run").out == ""
 
 
-def test_password_that_cannot_be_compared_stays_and_is_named(apply, broker, topic):
-    text = f"users:\n  {topic}:\n    password: hunter2\n"
+def test_password_that_cannot_be_compared_is_set(apply, start_broker):
+    plain, scram = free_ports(2)
+    listeners = f"PLAINTEXT://127.0.0.1:{plain},SASL_PLAINTEXT://127.0.0.1:{scram}"
+    broker = start_broker({"listeners": listeners, "sasl.enabled.mechanisms": "SCRAM-SHA-512"})
 
-    first, second = apply(broker, text), apply(broker, text)
+    def accepts(password):
+        return run(["topics", "list", "-b", f"127.0.0.1:{scram}", *login("bob", password)]) == 0
 
-    assert first.out == f"create user {topic}: password for SCRAM-SHA-256, SCRAM-SHA-512\n"
-    assert "not compared" not in first.err
-    assert second.out == ""
-    assert f"The password of {topic} was not compared" in second.err
+    first = apply(broker, "users: {bob: {password: hunter2}}")
+    assert apply(broker, "users: {bob: {password: hunter3}}", "--dry-run").out == ""
+    assert accepts("hunter2")
+    second = apply(broker, "users: {bob: {password: hunter3}}")
+
+    assert first.out == "create user bob: password for SCRAM-SHA-256, SCRAM-SHA-512\n"
+    assert "The password of bob cannot be compared" in second.err
+    assert (accepts("hunter2"), accepts("hunter3")) == (False, True)
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_filled", "count"),
+    [
+        ("compact", "segment.ms: 9000000", True, 1),
+        ("delete", "cleanup.policy: compact", True, 1),
+        ("compact", "segment.ms: 9000000", False, 2),
+        ("delete", "segment.ms: 9000000", True, 2),
+    ],
+)
+def test_partitions_are_added_unless_compaction_would_keep_old_values(
+    apply, broker, topic, before, after, is_filled, count
+):
+    Path("r.txt").write_text("key:value\n" * is_filled)
+    records = "records: {file: r.txt, key_separator: ':'}"
+    apply(broker, f"topics: {{{topic}: {{partitions: 1, settings: {{cleanup.policy: {before}}}, {records}}}}}")
+
+    said = apply(broker, f"topics: {{{topic}: {{partitions: 2, settings: {{{after}}}}}}}", code=3 if count == 1 else 0)
+
+    assert partitions(broker, topic) == count
+    assert ("would move its keys" in said.err) == (count == 1)
+    assert after.replace(": ", "=") in said.out
+
+
+def test_topic_of_a_registry_is_compacted_by_default(apply, broker):
+    assert (
+        "create topic _schemas: cleanup.policy=compact"
+        in apply(broker, "topics: {_schemas: }", "--dry-run", code=3).out
+    )
 
 
 @pytest.mark.exhaustive

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
+from support.processes.confluent import deliver, producer
 from support.waiting import wait_until
 
 import millstream
@@ -22,6 +23,7 @@ from millstream.broker.client.quotas import alter_quotas
 from millstream.broker.client.resumable_producer import counts_of_leaders, write_once
 from millstream.broker.extensions.setup import apply_setup, read_setup
 from millstream.broker.tools.cli.app import run
+from millstream.broker.tools.testing import ClusterClient
 from millstream.protocol.records import Record
 
 pytestmark = pytest.mark.slow
@@ -131,12 +133,25 @@ def test_record_that_the_topic_would_refuse_is_found_before_any_change(apply, br
 
 
 @pytest.mark.exhaustive
-def test_every_run_warns_of_records_that_retention_deletes(apply, broker, topic):
+def test_records_that_retention_would_delete_are_refused_only_while_they_are_missing(apply, broker, topic):
     Path("r.json").write_text('{"value": "old", "timestamp": 1600000000000}')
-    text = f"topics:\n  {topic}:\n    records: {{file: r.json, format: json}}"
+    text = f"topics:\n  {topic}:\n    records: {{file: r.json, format: json}}\n"
 
-    for _ in range(2):
-        assert "Warning: r.json, line 1: the timestamp is so old that retention" in apply(broker, text).err
+    refused = apply(broker, text, code=2)
+
+    assert "r.json, line 1: the timestamp is older than the topic's retention" in refused.err
+    assert "create topic" in apply(broker, f"{text}    settings: {{retention.ms: -1}}").out
+    assert "alter topic" in apply(broker, f"{text}    settings: {{retention.ms: 7d}}").out
+
+
+@pytest.mark.parametrize(("option", "hash_of_producer"), [("", "murmur2"), (", partitioner: librdkafka", "consistent")])
+def test_keys_are_where_the_chosen_client_writes_them(apply, broker, topic, option, hash_of_producer):
+    apply(broker, setup_text(topic, 3).replace("':'", f"':'{option}"))
+    writer = producer(broker.bootstrap, partitioner=hash_of_producer, batch_size=900)
+    deliver(writer, topic, [{"key": line.partition(":")[0], "value": "later"} for line in LINES])
+
+    with closing(ClusterClient(broker.bootstrap)) as reader:
+        assert len({(each.key, each.partition) for each in reader.records(topic)}) == len(LINES)
 
 
 @pytest.mark.exhaustive

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import socket
 import subprocess
 import sys
@@ -15,10 +16,15 @@ from support.faults.directory_tree import tree
 from support.faults.refusals import refused_start
 from support.processes import confluent
 from support.processes.broker_process import BrokerProcess
+from support.processes.former_version import WITHOUT_APPLIED_SETUP, former_version
 from support.processes.ports import free_ports, free_run_of_ports
 from support.processes.secure_broker import SecureBroker
 
 import millstream
+from millstream.broker.config import BrokerConfig
+from millstream.broker.extensions.setup import SetupError
+from millstream.broker.extensions.setup.node_checks import checked_setup
+from millstream.broker.metadata import EMPTY_IMAGE, MetadataImage
 from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
@@ -38,6 +44,7 @@ groups:
 quotas:
   - {client: reports, consumer_byte_rate: 1000000}
 """
+INTERN = "users: {intern: {password: of-intern}}"
 PRICES = [(b"tea", b"2"), (b"coffee", b"3")]
 SCHEMA = '{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "int"}]}'
 ACCESS = """\
@@ -107,28 +114,79 @@ def test_first_client_that_can_connect_finds_the_topics(file, tmp_path):
         broker.kill()
 
 
-def test_restart_restores_what_the_file_names_and_keeps_the_rest(file, start_broker, capfd):
-    broker = start_broker({"setup.file": str(file)})
+def change_by_hand(broker):
     for command in (
-        "configs alter topic orders --set retention.ms=1000000 --set max.message.bytes=5000",
+        "configs alter topic orders --set retention.ms=-1",
         "topics alter orders --partitions 5",
         "topics delete prices",
-        "topics create other",
+        "users delete intern",
     ):
         assert run([*command.split(), "-b", broker.bootstrap]) == 0
 
+
+def shown(broker, capfd, command):
+    capfd.readouterr()
+    assert run([*command.split(), "--json", "-b", broker.bootstrap]) == 0
+    return capfd.readouterr().out
+
+
+def test_restart_applies_what_has_changed_in_the_file_and_keeps_manual_changes(file, start_broker, capfd):
+    file.write_text(SETUP + INTERN)
+    broker = start_broker({"setup.file": str(file)})
+    change_by_hand(broker)
+    file.write_text(SETUP.replace("60000000}", "60000000, max.message.bytes: 5000}") + INTERN)
+
     broker.restart()
 
-    assert partition_counts(broker.bootstrap) == {"orders": 5, "prices": 1, "other": 1}
-    assert prices(broker.bootstrap) == PRICES
-    capfd.readouterr()
-    assert run(["configs", "describe", "topic", "orders", "--json", "-b", broker.bootstrap]) == 0
-    shown = capfd.readouterr().out
-    assert '"60000000"' in shown
-    assert '"5000"' in shown
-    warnings = "\n".join(line for line in broker.log_text().splitlines() if " WARNING " in line)
-    assert "retention.ms=60000000 (was 1000000)" in warnings
-    assert "topic orders has 5 partitions, not 3" in warnings
+    assert changes_of_last_start(broker) == ["set-up: alter topic orders: max.message.bytes=5000"]
+    assert partition_counts(broker.bootstrap) == {"orders": 5}
+    assert "60000000" not in shown(broker, capfd, "configs describe topic orders")
+    assert "intern" not in shown(broker, capfd, "users list")
+    [warning] = [line for line in broker.log_text().splitlines() if "differs from the set-up file" in line]
+    assert "retention.ms=60000000 (was -1)" in warning
+    assert "create user intern" in warning
+
+
+@pytest.mark.exhaustive
+def test_upgrade_keeps_manual_changes_and_the_former_release_starts_again(file, tmp_path, capfd):
+    file.write_text(SETUP + INTERN)
+    broker = BrokerProcess(tmp_path, {"setup.file": str(file)})
+    former = broker.source = former_version(WITHOUT_APPLIED_SETUP, tmp_path / "former")
+    with broker:
+        change_by_hand(broker)
+        broker.source = None
+        for _ in range(2):
+            broker.restart()
+            assert "60000000" not in shown(broker, capfd, "configs describe topic orders")
+            assert "intern" not in shown(broker, capfd, "users list")
+
+        broker.source = former
+        assert prices(broker.restart().bootstrap) == PRICES
+
+
+@pytest.mark.exhaustive
+def test_recovered_node_gets_the_users_of_the_file_and_keeps_its_records(file, start_broker, capfd):
+    file.write_text(SETUP + INTERN)
+    broker = start_broker({"setup.file": str(file)})
+    broker.stop()
+    shutil.rmtree(broker.data_directory / "metadata")
+    assert run(["recover", "--data", str(broker.data_directory)]) == 0
+
+    broker.start()
+
+    assert "intern" in shown(broker, capfd, "users list")
+    assert "60000000" not in shown(broker, capfd, "configs describe topic orders")
+
+
+def test_old_seed_data_is_refused_early_only_in_a_new_cluster(file, tmp_path):
+    """Elsewhere, the topic may have been deleted. A start then leaves it alone."""
+    (tmp_path / "old.json").write_text('{"value": "one", "timestamp": 1}')
+    file.write_text("topics: {old: {records: {file: old.json, format: json}}}")
+    config = BrokerConfig.from_properties({"setup.file": str(file)})
+
+    with pytest.raises(SetupError, match="older than the topic's retention"):
+        checked_setup(config, metadata=EMPTY_IMAGE, brokers_max=1)
+    assert checked_setup(config, metadata=MetadataImage(cluster_id="used"), brokers_max=1).of_file.topics
 
 
 @pytest.mark.exhaustive

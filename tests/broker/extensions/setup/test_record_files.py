@@ -263,12 +263,14 @@ def test_blank_last_line_stays_for_tombstones(saved):
         ({"message.timestamp.type": "LogAppendTime"}, False),
     ],
 )
-def test_old_record_gets_a_warning_if_retention_deletes_it(saved, settings, is_deleted):
-    file = saved('{"value": "new"}\n{"value": "old", "timestamp": 1600000000000}', kind=InputFormat.JSON)
+def test_old_record_is_refused_if_retention_deletes_it(saved, settings, is_deleted):
+    file = saved(
+        '{"key": "a", "value": "new"}\n{"key": "b", "value": "old", "timestamp": 1600000000000}', kind=InputFormat.JSON
+    )
 
     summary = read_records(file, NO_SCHEMAS, 1, {"retention.ms": "604800000", **settings})
 
-    assert "".join(summary.warnings).partition(": ")[0] == (f"{file.path}, line 2" if is_deleted else "")
+    assert str(summary.refusal or "").partition(": ")[0] == (f"{file.path}, line 2" if is_deleted else "")
 
 
 def test_summary_of_a_file_does_not_hold_its_records(saved):
