@@ -2,34 +2,34 @@
 
 from __future__ import annotations
 
+import math
 import time
 from typing import Annotated
 
 import typer
 
 from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ClientError
 from millstream.broker.client.transactions import (
+    BlockingTransaction,
     DescribedTransaction,
-    OpenTransaction,
     abort_transaction,
+    blocking_transactions,
     describe_transaction,
-    hanging_transactions,
+    find_transaction,
     list_transactions,
-    open_transactions,
+    may_describe_all_ids,
 )
 from millstream.broker.metadata import TRANSACTION_STATE, name_partitions
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_if_incomplete
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
-from millstream.broker.tools.cli.output import counted, partition_names, say, show_json, show_result, show_rows
+from millstream.broker.tools.cli.output import counted, partition_names, say, show_json, show_result, show_rows, warn
 from millstream.protocol import TopicPartition
 
 app = typer.Typer(
     cls=KafkaGroup, no_args_is_help=True, help="List, describe and abort transactions, and find hanging ones."
 )
-
-# The default of --max-transaction-timeout. It equals the default of the broker's transaction.max.timeout.ms.
-MAX_TIMEOUT_MINUTES = 15
 
 
 @app.command("list", cls=KafkaCommand)
@@ -117,12 +117,10 @@ def find_hanging(
     max_timeout: Annotated[
         int,
         typer.Option(
-            "--max-transaction-timeout",
-            min=0,
-            metavar="MINUTES",
-            help="The transaction.max.timeout.ms of the brokers. Transactions with newer records are ignored.",
+            "--max-transaction-timeout", min=0, metavar="MINUTES", help="Ignore transactions with newer records."
         ),
-    ] = MAX_TIMEOUT_MINUTES,
+    ] = 0,
+    with_all: Annotated[bool, typer.Option("--all", help="Also list the open ones that do not hang.")] = False,
     as_json: Json = False,
 ) -> None:
     """Find transactions that are open in a partition, but unknown to their coordinator.
@@ -137,8 +135,10 @@ def find_hanging(
     if topic is None and partition is not None:
         raise typer.BadParameter("name the topic too", param_hint="--partition")
     partitions = _partitions(client, topic, partition)
-    still_open = open_transactions(client, partitions)
-    found = hanging_transactions(client, still_open, max_timeout_ms=max_timeout * 60_000)
+    still_open = blocking_transactions(client, partitions, sees_all_ids=may_describe_all_ids(client))
+    # Without a timeout, timestamps do not count: they may lie in the future.
+    oldest_ms = time.time() * 1000 - max_timeout * 60_000 if max_timeout else math.inf
+    found = [one for one in still_open if (with_all or not one.known) and one.producer.last_timestamp <= oldest_ms]
     columns = {
         "topic": "TOPIC",
         "partition": "PARTITION",
@@ -146,16 +146,17 @@ def find_hanging(
         "producer_id": "PRODUCER ID",
         "producer_epoch": "PRODUCER EPOCH",
         "idle_s": "IDLE SECONDS",
+        "state": "STATE",
+        **({"transactional_id": "TRANSACTIONAL ID"} if with_all else {}),
     }
     rows = [_hanging_row(one) for one in found]
     show_rows(rows, columns=columns, as_json=as_json, empty="There are no hanging transactions.")
-    if found:
-        # Without its coordinator, a transaction seems to hang, and an operator might abort one that is committed.
-        warn_if_incomplete(client, TRANSACTION_STATE, "these transactions may only wait for their coordinator")
-    elif names := partition_names(dict.fromkeys((one.topic, one.partition) for one in still_open)):
+    for obstacle in dict.fromkeys(one.obstacle for one in found if one.doubt):
+        warn(obstacle)
+    if not found and (names := partition_names(dict.fromkeys((one.topic, one.partition) for one in still_open))):
         say(
             f"Transactions are open in {name_partitions(names)}. They hold back read_committed consumers too, until "
-            "their producer or their timeout ends them: see `millstream transactions list`."
+            "their producer or their timeout ends them: add --all to list them."
         )
 
 
@@ -169,7 +170,7 @@ def _partitions(client: Client, topic: str | None, partition: int | None) -> lis
     return [one for one, leader in leaders.items() if leader >= 0]
 
 
-def _hanging_row(found: OpenTransaction) -> dict[str, object]:
+def _hanging_row(found: BlockingTransaction) -> dict[str, object]:
     return {
         "topic": found.topic,
         "partition": found.partition,
@@ -178,6 +179,8 @@ def _hanging_row(found: OpenTransaction) -> dict[str, object]:
         "producer_epoch": found.producer.producer_epoch,
         "coordinator_epoch": found.producer.coordinator_epoch,
         "idle_s": max(0, round(time.time() - found.producer.last_timestamp / 1000)),
+        "state": found.state,
+        "transactional_id": found.known.transactional_id if found.known else None,
     }
 
 
@@ -189,20 +192,27 @@ def abort(
     start_offset: Annotated[
         int, typer.Option("--start-offset", min=0, help="The first offset of the transaction, from find-hanging.")
     ],
+    accept_loss: Annotated[
+        bool, typer.Option("--accept-loss", help="Abort it in this partition although it may be committed in others.")
+    ] = False,
     as_json: Json = False,
 ) -> None:
-    """Abort a hanging transaction in one partition.
+    """Abort a transaction that blocks the consumers of a partition.
 
-    The coordinator is not informed. Do not abort a transaction that it still lists: the coordinator may commit it in
-    the other partitions.
+    If its coordinator knows it, it is aborted in all its partitions, and its producer is fenced.
 
     \b
     Example:
       millstream transactions abort orders --partition 0 --start-offset 1234
     """
-    producer_id = abort_transaction(client, topic, partition, start_offset).producer.producer_id
+    found = find_transaction(client, (topic, partition), start_offset, sees_all_ids=may_describe_all_ids(client))
+    if found.obstacle and not (found.doubt and accept_loss):
+        advice = "To abort it anyway, add --accept-loss" if found.doubt else "Wait for that"
+        raise ClientError(f"nothing was aborted, because {found.obstacle}. {advice}")
+    abort_transaction(client, found)
+    producer_id, place = found.producer.producer_id, "all its partitions" if found.known else f"{topic}-{partition}"
     show_result(
         {"topic": topic, "partition": partition, "start_offset": start_offset, "producer_id": producer_id},
-        f"Aborted the transaction of producer {producer_id} in {topic}-{partition}.",
+        f"Aborted the transaction of producer {producer_id} in {place}.",
         as_json=as_json,
     )
