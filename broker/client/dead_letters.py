@@ -47,6 +47,8 @@ from millstream.protocol.records import Header, Record
 # of its last dead letter.
 COUNT_HEADER, FROM_HEADER = "redrive-count", "redrive-from"
 DELAY_HEADERS = ("deliver-after", "deliver-at", "retry_topic-backoff-timestamp")
+# The end of the name of the group that stores the progress, and the beginning of the metadata of its offsets.
+PROGRESS_SUFFIX, _PROGRESS_MARK = "-redrive", '{"redrive": '
 NO_COPY = "the record was deleted, and its dead letter has no copy"
 # How many dead letters are written back to their topic in one step. They all go to the same partition.
 LETTERS_AT_ONCE = 200
@@ -76,6 +78,11 @@ class DeadLetter:
     @property
     def name(self) -> str:
         return f"{self.queue[0]}-{self.queue[1]}@{self.number}"
+
+    @property
+    def has_copy(self) -> bool:
+        """Whether `record` has the key and value of the original, which the share group only copies on request."""
+        return self.record.key is not None or self.record.value is not None
 
 
 @dataclass(slots=True)
@@ -148,7 +155,7 @@ class DeadLetterQueue:
     def __init__(self, client: Client, group: str, topic: str) -> None:
         self._client = client
         self._group = group
-        self._progress_group = f"{group}-redrive"
+        self._progress_group = group + PROGRESS_SUFFIX
         # The topics that the group reads. Dead letters are only written back to these, because any client that may
         # write to the queue could forge one that names another topic.
         self._read_topics = {name for name, _ in share_offsets(client, group)}
@@ -266,8 +273,7 @@ class DeadLetterQueue:
         originals = self._originals(source, {letter.offset for letter in letters})
         found = {}
         for letter in letters:
-            copy, original = letter.record, originals.get(letter.offset)
-            has_copy = copy.key is not None or copy.value is not None
+            copy, has_copy, original = letter.record, letter.has_copy, originals.get(letter.offset)
             # Check that the record at this offset is still the original, because the topic may have been created again.
             is_same = original is not None and (
                 (original.key, original.value) == (copy.key, copy.value)
@@ -373,7 +379,13 @@ def _repeated(letters: Iterable[DeadLetter], records: Mapping[int, Record]) -> s
 
 def has_redrive_progress(client: Client, group: str) -> bool:
     """Whether the committed offsets of this group are the progress of a redrive."""
-    return any(metadata.startswith('{"redrive": ') for _, metadata in committed_with_metadata(client, group).values())
+    return any(metadata.startswith(_PROGRESS_MARK) for _, metadata in committed_with_metadata(client, group).values())
+
+
+def redriven_queue(group: str, metadata: Iterable[str]) -> str | None:
+    """The share group whose progress this group stores, if it does. `metadata` is that of its committed offsets."""
+    is_progress = group.endswith(PROGRESS_SUFFIX) and any(each.startswith(_PROGRESS_MARK) for each in metadata)
+    return group.removesuffix(PROGRESS_SUFFIX) if is_progress else None
 
 
 def letter_of(queue: TopicPartition, record: Record, group: str) -> DeadLetter | None:

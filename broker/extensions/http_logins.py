@@ -15,6 +15,7 @@ from collections import OrderedDict
 from collections.abc import Mapping
 from http import HTTPStatus
 
+from millstream.broker.config import BrokerConfig
 from millstream.broker.handler_support import Services
 from millstream.broker.network.http import HttpError, HttpRequest
 from millstream.broker.network.limited_warnings import LimitedWarnings
@@ -35,6 +36,8 @@ CHECKS_MAX = 2
 # How many hashes of correct passwords are cached, so that not every request needs a slow check.
 REMEMBERED_MAX = 100
 FAILURE_DELAY_S = 0.5
+# The most colons in the name of a user.
+COLONS_MAX = 8
 
 
 class HttpLogins:
@@ -58,22 +61,26 @@ class HttpLogins:
         Raises HttpError if a login is needed, and the request has no valid user and password."""
         if not self._is_needed:
             return Session("", request.client_host, self._client_id)
-        user, password = _credentials(request.headers.get("authorization", ""))
-        if not user:
+        readings = _readings(request.headers.get("authorization", ""))
+        if not readings:
             raise _login_needed(
                 "log in with a user and password of this cluster. `millstream users set NAME` creates one"
             )
-        if not await self._is_right(user, password):
-            self._warnings.write("%s, client %s: the login failed", self._client_id, request.client_host)
-            await asyncio.sleep(FAILURE_DELAY_S)
-            raise _login_needed("the user or the password is wrong")
-        return Session("", request.client_host, self._client_id, f"User:{user}")
+        for user, password in [each for each in readings if self._exists(each[0])] or readings[:1]:
+            if await self._is_right(user, password):
+                return Session("", request.client_host, self._client_id, f"User:{user}")
+        self._warnings.write("%s, client %s: the login failed", self._client_id, request.client_host)
+        await asyncio.sleep(FAILURE_DELAY_S)
+        raise _login_needed("the user or the password is wrong")
+
+    def _exists(self, user: str) -> bool:
+        stored = self._services.metadata.image.scram_credentials
+        has_scram = any((number, user) in stored for number in SCRAM_MECHANISMS.values())
+        return has_scram or any(user in users for users in plain_users(self._services.config))
 
     async def _is_right(self, user: str, password: str) -> bool:
-        config = self._services.config
-        for listener in config.listeners:
-            plain = config.security_of(listener.name).login_modules.get("PLAIN")
-            expected = None if plain is None else plain.users.get(user)
+        for users in plain_users(self._services.config):
+            expected = users.get(user)
             if expected is not None and hmac.compare_digest(expected.encode(), password.encode()):
                 return True
         stored = self._services.metadata.image.scram_credentials
@@ -94,6 +101,12 @@ class HttpLogins:
             self._known.popitem(last=False)
 
 
+def plain_users(config: BrokerConfig) -> list[Mapping[str, str]]:
+    """The passwords by user, of each listener with PLAIN."""
+    modules = [config.security_of(listener.name).login_modules.get("PLAIN") for listener in config.listeners]
+    return [each.users for each in modules if each is not None]
+
+
 def _matching_key(credentials: Mapping[str, ScramCredential | None], password: str) -> bytes | None:
     """The stored key that belongs to the password. `credentials`: those of one user, by mechanism.
 
@@ -107,16 +120,18 @@ def _matching_key(credentials: Mapping[str, ScramCredential | None], password: s
     return None
 
 
-def _credentials(header: str) -> tuple[str, str]:
-    """The user and password in an Authorization header. Empty if the header is missing or malformed."""
+def _readings(header: str) -> list[tuple[str, str]]:
+    """Each user and password that an Authorization header can mean. Empty if the header is missing or malformed.
+
+    A colon separates the two. RFC 7617 allows none in a name, but Kafka has users such as `svc:app`."""
     scheme, _, encoded = header.partition(" ")
     if scheme.lower() != "basic":
-        return "", ""
+        return []
     try:
-        user, _, password = base64.b64decode(encoded, validate=True).decode().partition(":")
+        parts = base64.b64decode(encoded, validate=True).decode().split(":", COLONS_MAX + 1)
     except (binascii.Error, UnicodeDecodeError):
-        return "", ""
-    return user, password
+        return []
+    return [(user, ":".join(parts[place:])) for place in range(1, len(parts)) if (user := ":".join(parts[:place]))]
 
 
 def _login_needed(reason: str) -> HttpError:

@@ -8,9 +8,11 @@ from __future__ import annotations
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.metadata.topic_names import topic_name_problem
 from millstream.broker.request import RequestContext
-from millstream.broker.security import READ_TOPIC
+from millstream.broker.security import Resource
+from millstream.protocol import ApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.transaction_states import (
     DescribeProducersRequest,
@@ -20,6 +22,7 @@ from millstream.protocol.messages.transaction_states import (
     TopicResponse,
 )
 
+TOPIC_PERMISSION = permission_of(ApiKey.DESCRIBE_PRODUCERS, Resource.TOPIC)
 PRODUCERS_PER_STEP = 500
 
 
@@ -42,7 +45,7 @@ def handle(
 
 def _partition(services: Services, context: RequestContext, topic: str, index: int) -> Steps[PartitionResponse]:
     response = PartitionResponse(partition_index=index)
-    response.error_code = check(services, context, READ_TOPIC, topic)
+    response.error_code = check(services, context, TOPIC_PERMISSION, topic)
     if response.error_code:
         return response
     partition = services.partitions.find(topic, index)

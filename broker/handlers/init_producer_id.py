@@ -16,13 +16,16 @@ from __future__ import annotations
 
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require, require_for_any
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.outdated_leaders import turn_away_if_cut_off
 from millstream.broker.request import RequestContext
-from millstream.broker.security import WRITE_TRANSACTIONAL_ID, Operation, Permission, Resource
+from millstream.broker.security import Operation, Permission, Resource
 from millstream.broker.transactions import NO_PRODUCER_EPOCH, NO_PRODUCER_ID
+from millstream.protocol import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
 
+ID_PERMISSION = permission_of(ApiKey.INIT_PRODUCER_ID, Resource.TRANSACTIONAL_ID)
 # The permission that an idempotent producer needs, for at least one topic.
 WRITE_IDEMPOTENTLY = Permission(Resource.TOPIC, Operation.WRITE, or_on_cluster=Operation.IDEMPOTENT_WRITE)
 
@@ -30,7 +33,7 @@ WRITE_IDEMPOTENTLY = Permission(Resource.TOPIC, Operation.WRITE, or_on_cluster=O
 async def handle(services: Services, context: RequestContext, request: InitProducerIdRequest) -> InitProducerIdResponse:
     try:
         if request.transactional_id is not None:
-            require(services, context, WRITE_TRANSACTIONAL_ID, request.transactional_id)
+            require(services, context, ID_PERMISSION, request.transactional_id)
             producer_id, epoch = await services.transactions.init_producer(request)
             return InitProducerIdResponse(producer_id=producer_id, producer_epoch=epoch)
         require_for_any(services, context, WRITE_IDEMPOTENTLY)

@@ -14,8 +14,10 @@ from collections.abc import Sequence
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.request import RequestContext
-from millstream.broker.security import Operation, Permission, Resource
+from millstream.broker.security import Resource
+from millstream.protocol import ApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.transactions import (
     WritableTxnMarkerPartitionResult,
@@ -25,7 +27,7 @@ from millstream.protocol.messages.transactions import (
     WriteTxnMarkersResponse,
 )
 
-END_ANY_TRANSACTION = Permission(Resource.CLUSTER, Operation.CLUSTER_ACTION, or_on_cluster=Operation.ALTER)
+END_ANY_TRANSACTION = permission_of(ApiKey.WRITE_TXN_MARKERS, Resource.CLUSTER)
 
 
 async def handle(

@@ -121,7 +121,7 @@ def test_change_is_complete_and_the_next_one_refused_when_it_exceeds_a_quota(clu
 
     assert tenant.refusal(f"{path}/{name}", form)[0] == 429
     assert admin.view(path)["summary"]["records"] == (10 if name == "lines" else 2)
-    admin.change("/access/quotas", user=user, quota=quota, value="")
+    admin.change("/access/quotas", user=user, quota=quota)
     tenant.change(f"{path}/{name}", **form)
 
 

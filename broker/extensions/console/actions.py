@@ -12,7 +12,7 @@ from millstream.broker.config.definition import render
 from millstream.broker.extensions.console.access.access import change_quota, change_user, delete_user
 from millstream.broker.extensions.console.access.permissions import change_permission, create_acl, delete_acl
 from millstream.broker.extensions.console.cluster.moves_page import change_limit, move_partitions
-from millstream.broker.extensions.console.cluster.node_details import change_node_setting
+from millstream.broker.extensions.console.cluster.node_settings import change_node_setting
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.groups.group_actions import delete_group, forget_topic, reset
 from millstream.broker.extensions.console.groups.queue_page import pause_queue
@@ -22,8 +22,12 @@ from millstream.broker.extensions.console.pages import Pages
 from millstream.broker.extensions.console.rendering.html import address
 from millstream.broker.extensions.console.schemas.subject_page import change_subject, register
 from millstream.broker.extensions.console.topics.record_deletion import delete_records
-from millstream.broker.extensions.console.topics.settings import change_setting
-from millstream.broker.extensions.console.topics.topic_actions import add_partitions, create_topic, delete_topic
+from millstream.broker.extensions.console.topics.topic_actions import (
+    add_partitions,
+    change_topic_setting,
+    create_topic,
+    delete_topic,
+)
 from millstream.broker.metadata.state_topics import (
     STATE_OF,
     WATCHED_SETTINGS,
@@ -32,7 +36,6 @@ from millstream.broker.metadata.state_topics import (
     warn_of_change,
 )
 from millstream.broker.network.http import HttpError
-from millstream.protocol.config_numbers import ResourceType
 
 ACCESS = {
     ("users",): change_user,
@@ -63,7 +66,7 @@ async def change(
         case ["topics", name, what]:
             return await _change_topic(name, what, form, visitor, pages, warn)
         case ["nodes", node_id, "settings"]:
-            await change_node_setting(visitor, node_id, form)
+            await change_node_setting(visitor, node_id, form, pages.logs, pages.slices)
             return address("nodes", node_id) + "#settings"
         case ["groups", name, "offsets"]:
             group, _ = await groups.find(visitor, name)
@@ -73,7 +76,7 @@ async def change(
             await pause_queue(visitor, name, form)
             return address("groups", name, "queue")
         case ["groups", name, "redrive"]:
-            await pages.redriver.give_back(visitor, name, form.get("letter", ""))
+            await pages.redriver.give_back(visitor, name, form, groups)
             return address("groups", name, "queue")
         case ["groups", name, "forget"]:
             group, _ = await groups.find(visitor, name)
@@ -83,6 +86,9 @@ async def change(
             group, _ = await groups.find(visitor, name)
             await delete_group(visitor, group, form)
             return "/groups"
+        case ["transactions", "abort"]:
+            await pages.blocking.abort(visitor, form)
+            return "/transactions"
         case ["connect", cluster]:
             return address("connect", cluster, await visitor.connectors_to_change().create(cluster, form))
         case ["connect", cluster, name]:
@@ -118,7 +124,7 @@ async def _change_topic(
             warn_of_change(name, StateChange.ADD_PARTITIONS, warn)
             return address("topics", name) + "#partitions"
         case "settings":
-            await change_setting(visitor, ResourceType.TOPIC, topic.name, form)
+            await change_topic_setting(visitor, topic, form, pages.logs)
             _warn_of_settings(visitor, name, warn)
             return address("topics", name) + "#settings"
         case "messages":
@@ -141,7 +147,7 @@ async def _change_topic(
             warn_of_change(name, StateChange.DELETE_RECORDS, warn)
             return address("topics", name)
         case "delete":
-            await delete_topic(visitor, topic, form)
+            await delete_topic(visitor, topic, form, pages.logs, pages.groups)
             warn_of_change(name, StateChange.DELETE, warn)
             return "/topics"
     raise HttpError(HTTPStatus.NOT_FOUND, "nothing can be changed here")

@@ -1,16 +1,160 @@
-"""Changes that cannot be undone are confirmed by typing a name."""
+"""The one confirmation of every change that can lose records, jobs, positions, replicas or access.
+
+A program names its change explicitly, and needs no second step. The form of a page has the hidden field `shown`:
+
+| `shown` | the form | what happens |
+|---|---|---|
+| missing | is from a program | the change is made |
+| the fingerprint of its own fields | opened with present values, and is untouched | nothing: `Unchanged` |
+| `FINGERPRINT:LIMIT` of the present effect | confirms that effect | the change is made |
+| anything else | has shown no effect, or another one | the effect is shown: `Unconfirmed` |
+
+Counts are not in the fingerprint, because they grow on a busy topic. If they exceed LIMIT, the effect is shown once
+more, and that confirmation covers further growth.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from http import HTTPStatus
 
+from millstream.broker.extensions.console.rendering.html import Html, element
+from millstream.broker.extensions.console.rendering.layout import (
+    SHOWN,
+    fingerprint,
+    hidden_fields,
+    inner_page,
+    labelled,
+    problems,
+    text_field,
+    with_code,
+)
 from millstream.broker.network.http import HttpError
 from millstream.broker.text import plain_text
 
+Form = Mapping[str, str]
 
-def require_name(form: Mapping[str, str], name: str) -> None:
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Effect:
+    """What a change would do, computed from the cluster.
+
+    A confirmation counts while `title`, `losses` and `basis` stay the same. `counts` are sentences whose numbers move,
+    and `amount` is the sum of what is lost in them. An estimate may grow by a tenth. `notes` say what is not known.
+    The user must type `name`, if there is one."""
+
+    title: str
+    button: str
+    losses: Sequence[str]
+    basis: object = None
+    counts: Sequence[str] = ()
+    amount: int = 0
+    is_estimate: bool = False
+    notes: Sequence[str] = ()
+    details: Html | None = None
+    name: str = ""
+
+    @property
+    def fingerprint(self) -> str:
+        return fingerprint([self.title, self.losses, self.basis])
+
+
+@dataclass(eq=False)
+class Unconfirmed(Exception):
+    """The user must first confirm `effect` for `form`."""
+
+    effect: Effect
+    form: Form
+
+    def section(self, target: str, back: str) -> Html:
+        """The confirmation, which posts the form to `target` again."""
+        shown, is_repeated, _ = self.form[SHOWN].partition(":")
+        fields = {name: text for name, text in self.form.items() if name not in (SHOWN, "confirm")}
+        is_growing = shown == self.effect.fingerprint
+        notice = "Nothing has changed yet, because the effect has become another one. Check it again."
+        if is_growing:
+            notice = (
+                "Nothing has changed yet, because the numbers have grown. If you confirm, further growth counts, too."
+            )
+        return confirmation(
+            self.effect, target, fields, back, notice=notice if is_repeated else "", is_growing=is_growing
+        )
+
+
+class Unchanged(HttpError):
+    """The form of a page asks for what is so already. The status says that this is no failure."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(HTTPStatus.OK, f"nothing has changed: {reason}")
+
+
+def is_from_page(form: Form) -> bool:
+    return SHOWN in form
+
+
+def require_edit(form: Form) -> None:
+    """Raises Unchanged if the form still has the values with which it opened. The cluster may have others by now."""
+    if form.get(SHOWN) == fingerprint({name: text for name, text in form.items() if name != SHOWN}):
+        raise Unchanged("the form has the values with which it opened")
+
+
+def confirm(form: Form, effect: Effect | None) -> None:
+    """Raises Unconfirmed unless the form of a page confirms `effect`. None stands for a change without a loss."""
+    shown, _, limit = form[SHOWN].partition(":")
+    if effect is not None:
+        has_grown = limit.isdecimal() and effect.amount > float(limit)
+        if shown != effect.fingerprint or has_grown:
+            raise Unconfirmed(effect, form)
+
+
+def require_name(form: Form, name: str) -> None:
+    """Changes that cannot be undone need the field `confirm`, also from a program."""
     # Also accept the name in the form in which the page shows it, because a user cannot type line breaks or invisible
     # characters.
     if form.get("confirm", "").strip() not in (name, name.strip(), plain_text(name)):
         raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing has changed. To confirm it, type its name: {name}")
+
+
+def confirmation(
+    effect: Effect,
+    target: str | None,
+    fields: Mapping[str, object],
+    back: str,
+    *choices: Html | None,
+    notice: str = "",
+    is_growing: bool = False,
+) -> Html:
+    """Shows `effect`, with a form that posts `fields` and `choices` to `target`. None shows no form."""
+    limit = "" if is_growing else effect.amount + (effect.amount // 10 if effect.is_estimate else 0)
+    name = text_field("confirm", required=True, placeholder=plain_text(effect.name))
+    answer = element(
+        "form",
+        *hidden_fields({**fields, SHOWN: f"{effect.fingerprint}:{limit}"}),
+        *choices,
+        labelled("Type the name to confirm", name) if effect.name else None,
+        element("button", effect.button, class_="dangerous" if effect.losses else None),
+        # With the focus here, a second press of the Enter key confirms nothing.
+        element("a", "Cancel", href=back, class_="button cancel", autofocus=not effect.name),
+        method="post",
+        action=target,
+        class_="bar",
+    )
+    sentences = [element("li", with_code(each)) for each in (*effect.losses, *effect.counts)]
+    return element(
+        "section",
+        element("h1", effect.title),
+        element("p", notice, class_="notice", role="alert") if notice else None,
+        element("ul", *sentences, class_="problem" if effect.losses else None) if sentences else None,
+        problems(effect.notes),
+        None if target is None else answer,
+        effect.details,
+        class_="confirmation",
+    )
+
+
+def preview_page(
+    effect: Effect, target: str | None, fields: Mapping[str, object], back: str, *choices: Html | None
+) -> Html:
+    """The confirmation as a page of its own, for a change that a GET request has planned."""
+    return inner_page(effect.title, confirmation(effect, target, fields, back, *choices), back)

@@ -98,8 +98,35 @@ for (const chooser of document.querySelectorAll("input[type=file]")) {
   });
 }
 
-const note = (role, className, textContent) =>
-  Object.assign(document.createElement("p"), { role, className, textContent });
+// Backticks enclose commands.
+const note = (role, className, text) => {
+  const made = (tag, properties) => Object.assign(document.createElement(tag), properties);
+  const paragraph = made("p", { role, className });
+  paragraph.append(...text.split(/`([^`]+)`/).map((part, place) => (place % 2 ? made("code", { textContent: part }) : part)));
+  return paragraph;
+};
+
+// The form for settings shows the present value of the chosen one.
+for (const list of document.querySelectorAll("select:has(> [data-shown])")) {
+  list.addEventListener("change", () => {
+    for (const [name, text] of Object.entries(list.selectedOptions[0].dataset)) list.form.elements[name].value = text;
+  });
+}
+
+// The node answers a change that loses something with its effect, and with a form that confirms it.
+const showConfirmation = (form, html) => {
+  const former = form.closest(".confirmation");
+  if (former) {
+    const parent = former.parentElement;
+    former.outerHTML = html;
+    return parent.querySelector("[name=confirm], .cancel").focus();
+  }
+  const dialog = Object.assign(document.body.appendChild(document.createElement("dialog")), { innerHTML: html });
+  dialog.setAttribute("aria-label", dialog.querySelector("h1").textContent);
+  dialog.addEventListener("close", () => dialog.remove());
+  dialog.addEventListener("click", (event) => event.target.matches(".cancel") && (event.preventDefault(), dialog.close()));
+  dialog.showModal();
+};
 
 // Some changes, such as new offsets of a connector, cannot be seen on the page. Warnings belong to a change that
 // succeeded, so they must not look like a refusal, which people would repeat.
@@ -121,13 +148,13 @@ document.addEventListener("submit", async (event) => {
   const button = event.submitter ?? form.querySelector("button");
   button.disabled = true;
   form.querySelector(":scope > .refusal")?.remove();
-  let reason = "The node did not answer. See whether the change was made before you repeat it.";
+  let outcome = note("alert", "problem refusal", "The node did not answer. See whether the change was made before you repeat it.");
   try {
     const body = new URLSearchParams(new FormData(form));
     const headers = { Accept: "application/json" };
     const response = await fetch(plain(form.getAttribute("action")), { method: "POST", headers, body });
     const answer = await response.json();
-    if (response.ok) {
+    if (answer.location) {
       if (answer.warnings) sessionStorage.setItem("warnings", JSON.stringify(answer.warnings));
       const target = plain(answer.location);
       if (target.pathname + target.search !== location.pathname + location.search) return location.assign(target);
@@ -135,12 +162,17 @@ document.addEventListener("submit", async (event) => {
       sessionStorage.setItem("changed", "true");
       return location.reload();
     }
-    reason = `Not possible: ${answer.error}${/[.?!]$/.test(answer.error) ? "" : "."}`;
+    button.disabled = false;
+    if (answer.confirmation) return showConfirmation(form, answer.confirmation);
+    const reason = `${answer.error}${/[.?!]$/.test(answer.error) ? "" : "."}`;
+    outcome = response.ok
+      ? note("status", "notice refusal", reason[0].toUpperCase() + reason.slice(1))
+      : note("alert", "problem refusal", `Not possible: ${reason}`);
   } catch {
     // The node restarts, or is gone.
   }
   button.disabled = false;
-  form.append(note("alert", "problem refusal", reason));
+  form.append(outcome);
 });
 
 // Lists are filtered as one types.
@@ -185,23 +217,30 @@ if (findLive()) {
     const same = active && [...found.querySelectorAll("a, button")].find((each) => identity(each) === active);
     if (same) same.focus({ preventScroll: true });
   };
-  const markStale = () => {
+  const mark = (className, text) => {
     const live = findLive();
-    if (!live || live.querySelector(".stale")) return;
+    const shown = live?.querySelector(".stale");
+    if (!live || shown?.dataset.text === text) return;
+    shown?.remove();
+    live.prepend(note("status", `${className} stale`, text));
+    live.firstChild.dataset.text = text;
+  };
+  const markStale = (reason = "The node does not answer.") => {
     // Nobody knows whether everything is still fine.
-    for (const each of live.querySelectorAll(".fine")) each.remove();
-    live.prepend(note("status", "problem stale", "The node does not answer. These numbers are old."));
+    findLive()?.querySelectorAll(".fine").forEach((each) => each.remove());
+    mark("problem", `${reason} These numbers are old.`);
   };
   const show = (page) => {
     const live = findLive();
     const found = page.getElementById(live.id);
-    if (!found) return markStale();
+    // An error page says why, for example that the user or the group was deleted.
+    if (!found) return markStale(page.querySelector("main > .problem")?.textContent);
     // Selected text would be lost, and so would what one has opened.
     if (getSelection().type === "Range" || live.querySelector("details[open], .refusal")) {
       if (!found.querySelector(".fine")) live.querySelector(".fine")?.remove();
-      return live.querySelector(".stale")?.remove();
+      return mark("notice paused", "These numbers stand still while something is open or selected.");
     }
-    updateCount(page);
+    if (live.id === "results") updateCount(page);
     replace(live, found);
   };
   let isLoading = false;

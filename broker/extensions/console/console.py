@@ -15,7 +15,7 @@
 | /groups/NAME | members, and lag by partition |
 | /groups/NAME/queue | a share group as a queue: jobs that wait, are in work or failed |
 | /groups/NAME/reset | preview of new offsets: `to`, `topic`, `time`, `offset` |
-| /transactions | transactional ids: `filter` |
+| /transactions | transactions that hold consumers back, and transactional ids: `filter` |
 | /schemas | subjects of the schema registry: `filter` |
 | /schemas/SUBJECT | two versions side by side: `left`, `right` |
 | /connect | connectors of Kafka Connect |
@@ -48,6 +48,7 @@ from urllib.parse import unquote_to_bytes
 import msgspec
 
 from millstream.broker.extensions.console.actions import change
+from millstream.broker.extensions.console.confirmation import Unconfirmed, require_edit
 from millstream.broker.extensions.console.gateway.gateway import Gateway
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.known_fields import NAME_LENGTH_MAX, FormRules, form_rules, parameter_warnings
@@ -55,10 +56,16 @@ from millstream.broker.extensions.console.messages.downloads import FILES
 from millstream.broker.extensions.console.messages.tail import follow
 from millstream.broker.extensions.console.pages import Found, Pages
 from millstream.broker.extensions.console.parameters import message_query
-from millstream.broker.extensions.console.rendering.html import Html
-from millstream.broker.extensions.console.rendering.layout import as_sentence, error_page, with_warnings
+from millstream.broker.extensions.console.rendering.html import Html, address
+from millstream.broker.extensions.console.rendering.layout import (
+    as_sentence,
+    completed,
+    error_page,
+    inner_page,
+    parent_of,
+)
 from millstream.broker.metadata import TopicImage
-from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse
+from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse, json_response
 from millstream.broker.security import READ_TOPIC
 
 if TYPE_CHECKING:
@@ -103,11 +110,13 @@ class Console:
         accepted = request.headers.get("accept", "")
         wants_json = "application/json" in accepted and "text/html" not in accepted
         path = [_decoded(part.replace("+", "%2B").encode("latin-1")) for part in request.path.strip("/").split("/")]
+        user = None
         try:
             # Assets need no login, because the error page that asks for a login uses them, too.
             if path[0] == "assets" and request.method != "POST":
                 return _asset("/".join(path[1:]))
             visitor = await self._gateway.log_in(request)
+            user = visitor.user
             if request.method == "POST":
                 return await self._change(path, request, visitor, wants_json=wants_json)
             if path[0] == "topics" and path[2:] == ["events"]:
@@ -123,13 +132,11 @@ class Console:
         except HttpError as error:
             if wants_json:
                 raise
-            return _html(
-                error_page(str(error), path, error.status),
-                error.status,
-                error.headers,
-            )
+            return _html(completed(error_page(str(error), path, error.status), user), error.status, error.headers)
         # On a thread, because rendering a page with many long messages would block the event loop.
-        return await asyncio.to_thread(_json if wants_json else _page, found, warnings)
+        if wants_json:
+            return await asyncio.to_thread(_json, found, warnings)
+        return await asyncio.to_thread(lambda: _html(completed(found.page(), user, warnings)))
 
     async def _download(
         self, topic: TopicImage, request: HttpRequest, visitor: Visitor, warnings: list[str]
@@ -193,8 +200,9 @@ class Console:
         if not self._pages.can_change:
             raise HttpError(HTTPStatus.FORBIDDEN, "this console only shows the cluster (admin.console.changes.enable)")
         rules = form_rules(path)
-        if rules.permission is not None:
-            visitor.require(rules.permission, rules.resource_name(path))
+        # The audit log gets what is allowed from the requests that follow.
+        if rules.permission is not None and not visitor.may(rules.permission, rules.resource_name(path)):
+            visitor.require(rules.permission, rules.resource_name(path), rules.api)
         if request.query_text:
             raise HttpError(
                 HTTPStatus.BAD_REQUEST, "nothing has changed. Send the fields in the body, not in the address"
@@ -207,10 +215,17 @@ class Console:
         except UnicodeDecodeError:
             raise HttpError(HTTPStatus.BAD_REQUEST, "the fields must be UTF-8") from None
         warnings: list[str] = []
-        location = await change(path, form, visitor, self._pages, lambda text: warnings.append(as_sentence(text)))
+        require_edit(form)
+        try:
+            location = await change(path, form, visitor, self._pages, lambda text: warnings.append(as_sentence(text)))
+        except Unconfirmed as unconfirmed:
+            section = unconfirmed.section(address(*path), parent_of(path))
+            if wants_json:
+                return json_response({"confirmation": section}, headers=HEADERS)
+            return _html(completed(inner_page(unconfirmed.effect.title, section, parent_of(path)), visitor.user))
         if wants_json:
             answer = {"location": location, **({"warnings": warnings} if warnings else {})}
-            return HttpResponse(json.dumps(answer).encode() + b"\n", headers=HEADERS)
+            return json_response(answer, headers=HEADERS)
         body = "".join([f"{each}\n" for each in warnings]).encode("utf-8", "replace")
         return HttpResponse(body, "text/plain", HTTPStatus.SEE_OTHER, {**HEADERS, "Location": location})
 
@@ -247,10 +262,6 @@ def _asset(name: str) -> HttpResponse:
     if name not in ASSETS:
         raise HttpError(HTTPStatus.NOT_FOUND, "there is no such file")
     return HttpResponse(files(__package__).joinpath(name).read_bytes(), ASSETS[name], headers=HEADERS)
-
-
-def _page(found: Found, warnings: list[str]) -> HttpResponse:
-    return _html(with_warnings(found.page(), warnings))
 
 
 def _json(found: Found, warnings: list[str]) -> HttpResponse:

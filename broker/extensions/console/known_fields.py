@@ -36,6 +36,7 @@ from millstream.broker.security import (
     Permission,
     Resource,
 )
+from millstream.protocol import ApiKey
 
 # The limits for the unknown fields that one message names.
 UNKNOWN_FIELDS_MAX, NAME_LENGTH_MAX = 10, 50
@@ -58,6 +59,8 @@ class FormRules:
     fields: Sequence[str]
     limits: Mapping[str, int] = field(default_factory=dict)
     on: str = ""
+    # The request that the audit log names for a denial.
+    api: ApiKey = ApiKey.METADATA
 
     def resource_name(self, path: Sequence[str]) -> str:
         is_cluster = self.permission is None or self.permission.resource is Resource.CLUSTER
@@ -86,42 +89,58 @@ _MESSAGES = (
 _CHECK_BOXES = ("is_null", "keeps_empty_key", "as_written", "messages", "keep_number", "internal", "committed")
 
 FORMS = {
-    "topics": FormRules(None, ("name", "partitions", "replicas", "settings")),
-    "topics/*/partitions": FormRules(ALTER_TOPIC, ("partitions",)),
-    "topics/*/settings": FormRules(ALTER_TOPIC_SETTINGS, ("name", "value")),
+    "topics": FormRules(None, ("name", "partitions", "replicas", "retention", "settings")),
+    "topics/*/partitions": FormRules(ALTER_TOPIC, ("partitions",), api=ApiKey.CREATE_PARTITIONS),
+    "topics/*/settings": FormRules(ALTER_TOPIC_SETTINGS, ("name", "value"), api=ApiKey.INCREMENTAL_ALTER_CONFIGS),
     "topics/*/messages": FormRules(
         WRITE_TOPIC,
         ("key", "value", "headers", "partition", *_FORMATS, "is_null", "keeps_empty_key"),
         {"key": MESSAGE_BYTES_MAX, "value": MESSAGE_BYTES_MAX, "headers": LIST_MAX},
+        api=ApiKey.PRODUCE,
     ),
     "topics/*/lines": FormRules(
-        WRITE_TOPIC, ("lines", "file_name", "key_separator", *_FORMATS, "as_written"), {"lines": MESSAGE_BYTES_MAX}
+        WRITE_TOPIC,
+        ("lines", "file_name", "key_separator", *_FORMATS, "as_written"),
+        {"lines": MESSAGE_BYTES_MAX},
+        api=ApiKey.PRODUCE,
     ),
-    "topics/*/copies": FormRules(READ_TOPIC, ("partition", "offset", "to")),
+    "topics/*/copies": FormRules(READ_TOPIC, ("partition", "offset", "to"), api=ApiKey.FETCH),
     "topics/*/duplicate": FormRules(DESCRIBE_TOPIC_SETTINGS, ("to", "messages")),
     "topics/*/stop-copying": FormRules(WRITE_TOPIC, ()),
-    "topics/*/deletion": FormRules(DELETE_RECORDS, ("offsets", "confirm"), {"offsets": LIST_MAX}),
-    "topics/*/delete": FormRules(DELETE_TOPIC, ("confirm",)),
-    "nodes/*/settings": FormRules(ALTER_CLUSTER_SETTINGS, ("name", "value", "for")),
-    "groups/*/pause": FormRules(ALTER_GROUP_SETTINGS, ("paused",)),
+    "topics/*/deletion": FormRules(
+        DELETE_RECORDS, ("offsets", "confirm"), {"offsets": LIST_MAX}, api=ApiKey.DELETE_RECORDS
+    ),
+    "topics/*/delete": FormRules(DELETE_TOPIC, ("confirm",), api=ApiKey.DELETE_TOPICS),
+    "nodes/*/settings": FormRules(
+        ALTER_CLUSTER_SETTINGS, ("name", "value", "for"), api=ApiKey.INCREMENTAL_ALTER_CONFIGS
+    ),
+    "groups/*/pause": FormRules(ALTER_GROUP_SETTINGS, ("paused",), api=ApiKey.INCREMENTAL_ALTER_CONFIGS),
     "groups/*/redrive": FormRules(DESCRIBE_GROUP_SETTINGS, ("letter",)),
-    "groups/*/forget": FormRules(DELETE_GROUP, ("topic",)),
-    "groups/*/offsets": FormRules(READ_GROUP, ("offsets",), {"offsets": LIST_MAX}),
-    "groups/*/delete": FormRules(DELETE_GROUP, ("confirm",)),
+    "groups/*/forget": FormRules(DELETE_GROUP, ("topic",), api=ApiKey.OFFSET_DELETE),
+    "groups/*/offsets": FormRules(READ_GROUP, ("offsets",), {"offsets": LIST_MAX}, api=ApiKey.OFFSET_COMMIT),
+    "groups/*/delete": FormRules(DELETE_GROUP, ("confirm",), api=ApiKey.DELETE_GROUPS),
+    "transactions/abort": FormRules(None, ("topic", "partition", "start_offset")),
     "connect/*": FormRules(ALTER_CLUSTER, ("name", "settings"), {"settings": LIST_MAX}),
     "connect/*/*": FormRules(ALTER_CLUSTER, ("action", "task", "settings", "confirm"), {"settings": LIST_MAX}),
     "schemas": FormRules(WRITE_TOPIC, ("subject", "type", "schema"), {"schema": MESSAGE_BYTES_MAX}, on=SCHEMAS),
     "schemas/*/compatibility": FormRules(WRITE_TOPIC, ("level",), on=SCHEMAS),
     "schemas/*/delete": FormRules(WRITE_TOPIC, ("confirm",), on=SCHEMAS),
     "mirrors/*": FormRules(ALTER_CLUSTER, ("action", "topics", "confirm")),
-    "moves": FormRules(ALTER_CLUSTER, ("replicas", "keep_number", "throttle"), {"replicas": LIST_MAX}),
+    "moves": FormRules(
+        ALTER_CLUSTER,
+        ("replicas", "keep_number", "throttle"),
+        {"replicas": LIST_MAX},
+        api=ApiKey.ALTER_PARTITION_REASSIGNMENTS,
+    ),
     "moves/limit": FormRules(ALTER_CLUSTER, ("throttle",)),
-    "access/users": FormRules(ALTER_CLUSTER, ("name", "password")),
-    "access/users/delete": FormRules(ALTER_CLUSTER, ("name", "confirm")),
-    "access/acls": FormRules(ALTER_CLUSTER, (*_ACL, "as_written")),
-    "access/acls/delete": FormRules(ALTER_CLUSTER, _ACL),
-    "access/permissions": FormRules(ALTER_CLUSTER, ("sentence", *_ACL, "as_written")),
-    "access/quotas": FormRules(ALTER_CLUSTER_SETTINGS, ("user", "client-id", "ip", "quota", "value")),
+    "access/users": FormRules(ALTER_CLUSTER, ("name", "password"), api=ApiKey.ALTER_USER_SCRAM_CREDENTIALS),
+    "access/users/delete": FormRules(ALTER_CLUSTER, ("name", "confirm"), api=ApiKey.ALTER_USER_SCRAM_CREDENTIALS),
+    "access/acls": FormRules(ALTER_CLUSTER, (*_ACL, "as_written"), api=ApiKey.CREATE_ACLS),
+    "access/acls/delete": FormRules(ALTER_CLUSTER, _ACL, api=ApiKey.DELETE_ACLS),
+    "access/permissions": FormRules(ALTER_CLUSTER, ("sentence", *_ACL, "as_written"), api=ApiKey.CREATE_ACLS),
+    "access/quotas": FormRules(
+        ALTER_CLUSTER_SETTINGS, ("user", "client-id", "ip", "quota", "value"), api=ApiKey.ALTER_CLIENT_QUOTAS
+    ),
 }
 PAGES: Mapping[str, Sequence[str]] = {
     **dict.fromkeys(("groups", "transactions", "schemas", "access"), ("filter",)),

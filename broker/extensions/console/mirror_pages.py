@@ -19,26 +19,26 @@ from millstream.broker.client.mirrors import (
     TopicStatus,
     Totals,
 )
-from millstream.broker.extensions.console.confirmation import require_name
+from millstream.broker.extensions.console.confirmation import Effect, confirm, is_from_page, preview_page, require_name
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
     REFRESH_S,
     UNKNOWN,
-    confirmation,
     duration,
     fact_list,
-    hidden_fields,
     labelled,
     number,
     page,
+    problems,
     select,
     table,
     text_field,
+    with_code,
 )
 from millstream.broker.metadata.mirrors import MirrorState
 from millstream.broker.network.http import HttpError
-from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER
+from millstream.broker.security import DESCRIBE_CLUSTER
 from millstream.broker.text import count_text
 from millstream.protocol.messages.internal import MirrorsRequest
 
@@ -69,9 +69,7 @@ class MirrorPlan:
     """The preview of a change to a mirror.
 
     `topics` is the regular expression with which the user chose topics, and `concerned` are the topics that match it.
-    `messages` say what the change would do, and `refusals` why it cannot be made.
-
-    `messages` say what happens, and `refusals` why it is not possible."""
+    `messages` say what the change would do, and `refusals` why it cannot be made. `lag` is that of the whole mirror."""
 
     mirror: str
     action: str
@@ -79,6 +77,7 @@ class MirrorPlan:
     concerned: list[str]
     messages: list[str]
     refusals: list[str]
+    lag: int | None
 
 
 async def mirror_list(visitor: Visitor, name: str = "", skip: int = 0) -> list[MirrorStatus]:
@@ -99,12 +98,18 @@ async def mirror_list(visitor: Visitor, name: str = "", skip: int = 0) -> list[M
 async def plan_change(visitor: Visitor, name: str, parameters: Mapping[str, str]) -> MirrorPlan:
     change = _change(name, parameters, dry_run=True)
     outcome = await _carry_out(visitor, change)
-    return MirrorPlan(name, change.action, change.topics, outcome.topics, outcome.messages, outcome.refusals)
+    [mirror] = await mirror_list(visitor, name)
+    lag = mirror.totals.lag if mirror.totals else None
+    return MirrorPlan(name, change.action, change.topics, outcome.topics, outcome.messages, outcome.refusals, lag)
 
 
 async def change_mirror(visitor: Visitor, name: str, form: Mapping[str, str]) -> None:
-    visitor.require(ALTER_CLUSTER)
     if form.get("action") in FINAL:
+        if is_from_page(form):
+            plan = await plan_change(visitor, name, form)
+            if plan.refusals:
+                raise HttpError(HTTPStatus.BAD_REQUEST, " ".join(plan.refusals))
+            confirm(form, _effect(plan))
         require_name(form, name)
     outcome = await _carry_out(visitor, _change(name, form, dry_run=False))
     if outcome.refusals:
@@ -129,7 +134,7 @@ async def _command(visitor: Visitor, command: Command) -> bytes:
 
 def mirrors_page(mirrors: Sequence[MirrorStatus]) -> Html:
     if mirrors:
-        columns = ("Mirror", "Source", "State", "#Topics", "#Lag", "#Behind", "#Lost records")
+        columns = ("Mirror", "Source", "State", "#Topics", "#Lag", "#Behind", "#Lost offsets")
         content = join(table(columns, map(_mirror_row, mirrors[:ROWS_MAX])), _rest(len(mirrors)))
     else:
         content = element(
@@ -199,12 +204,12 @@ def mirror_page(mirror: MirrorStatus, *, can_change: bool, skip: int = 0) -> Htm
         element("h1", mirror.name),
         element(
             "div",
-            element("p", mirror.problem, class_="problem") if mirror.problem else None,
+            problems([mirror.problem]) if mirror.problem else None,
             fact_list(
                 ("Source", mirror.bootstrap_servers or UNKNOWN),
                 ("Lag", lag),
                 ("Behind", behind),
-                ("Lost records", lost),
+                ("Lost offsets", lost),
             ),
             element("h2", "Partitions"),
             table(columns, [_partition_row(topic, each) for topic, each in partitions])
@@ -233,7 +238,9 @@ def _rest(count: int) -> Html | None:
     """Says that a table has only the first of its rows."""
     if count <= ROWS_MAX:
         return None
-    return element("p", f"The first {ROWS_MAX} of {count:,}. `millstream mirrors status` shows more.", class_="quiet")
+    return element(
+        "p", with_code(f"The first {ROWS_MAX} of {count:,}. `millstream mirrors status` shows more."), class_="quiet"
+    )
 
 
 def _steps(name: str, skip: int, shown: int, total: int) -> Html | None:
@@ -256,7 +263,7 @@ def _partition_row(topic: TopicStatus, each: PartitionStatus) -> Sequence[object
     reason = each.reason or topic.reason
     if reason and each.retry_in_ms is not None:
         reason += f" The next attempt is in {duration(each.retry_in_ms / 1000)}."
-    state = element("div", _state(each.state), element("p", reason, class_="quiet") if reason else None)
+    state = element("div", _state(each.state), element("p", with_code(reason), class_="quiet") if reason else None)
     return (
         element("a", topic.name, href=address("topics", topic.name)),
         each.partition,
@@ -286,28 +293,25 @@ def _change_form(mirror: MirrorStatus) -> Html:
 
 
 def plan_page(plan: MirrorPlan) -> Html:
-    is_final = plan.action in FINAL
-    change = element(
-        "form",
-        *hidden_fields({"action": plan.action, "topics": plan.topics}),
-        confirmation(plan.mirror) if is_final else None,
-        element("button", plan.action.capitalize(), class_="dangerous" if is_final else None),
-        element("a", "Cancel", href=address("mirrors", plan.mirror), class_="button"),
-        method="post",
-        action=address("mirrors", plan.mirror),
-        class_="bar",
-    )
-    return page(
-        ACTIONS[plan.action],
-        element("p", element("a", plan.mirror, href=address("mirrors", plan.mirror)), class_="path"),
-        element("h1", ACTIONS[plan.action]),
-        *[element("p", refusal, class_="problem") for refusal in plan.refusals],
-        element("p", FINAL[plan.action], class_="problem") if is_final else None,
-        *[element("p", message) for message in plan.messages],
-        element(
-            "p", f"This concerns {count_text(len(plan.concerned), 'topic')}:" if plan.concerned else "No topic matches."
+    back = address("mirrors", plan.mirror)
+    target = back if plan.concerned and not plan.refusals else None
+    return preview_page(_effect(plan), target, {"action": plan.action, "topics": plan.topics}, back)
+
+
+def _effect(plan: MirrorPlan) -> Effect:
+    concerned = f"This concerns {count_text(len(plan.concerned), 'topic')}:" if plan.concerned else "No topic matches."
+    return Effect(
+        title=ACTIONS[plan.action],
+        button=plan.action.capitalize(),
+        losses=[FINAL[plan.action]] if plan.action in FINAL else [],
+        # The messages have numbers that move. A further message is a further loss.
+        basis=[plan.concerned, len(plan.messages)],
+        counts=plan.messages,
+        amount=plan.lag or 0,
+        is_estimate=True,
+        notes=plan.refusals,
+        details=join(
+            element("p", concerned), element("ul", *[element("li", each) for each in plan.concerned[:ROWS_MAX]])
         ),
-        element("ul", *[element("li", topic) for topic in plan.concerned[:ROWS_MAX]]),
-        None if plan.refusals or not plan.concerned else change,
-        section="mirrors",
+        name=plan.mirror if plan.action in FINAL else "",
     )

@@ -13,9 +13,11 @@ from typing import TYPE_CHECKING, Any
 from millstream.broker.extensions.console.access.access import access_view
 from millstream.broker.extensions.console.access.access_page import access_page, acl_page
 from millstream.broker.extensions.console.access.permissions import acl_details
+from millstream.broker.extensions.console.blocking_transactions import BlockingTransactions
 from millstream.broker.extensions.console.cluster.cluster_views import topic_details, topic_list
 from millstream.broker.extensions.console.cluster.move_limits import MoveLimits
-from millstream.broker.extensions.console.cluster.moves_page import moves_page, plan_moves, running_moves
+from millstream.broker.extensions.console.cluster.move_progress import MoveProgress
+from millstream.broker.extensions.console.cluster.moves_page import move_effect, moves_page, plan_moves, running_moves
 from millstream.broker.extensions.console.cluster.moves_page import plan_page as move_plan_page
 from millstream.broker.extensions.console.cluster.node_details import node_details, node_page
 from millstream.broker.extensions.console.cluster.overview import overview_page
@@ -116,10 +118,12 @@ class Visit:
 class Pages:
     def __init__(self, gateway: Gateway) -> None:
         self._gateway = gateway
-        self.can_change, self.slices = gateway.can_change, gateway.slices
+        self.can_change, self.slices, self.logs = gateway.can_change, gateway.slices, gateway.logs
         self.duplicates = Duplicates()
         self.redriver = Redriver()
         self.move_limits = MoveLimits(self.slices)
+        self.blocking = BlockingTransactions(self.slices)
+        self._move_progress = MoveProgress()
         self.line_sender = LineSender()
         self.groups = GroupReader(self.slices, gateway.lags)
         reading_bytes = max(BYTES_MAX, gateway.memory.share(READERS_MAX * SEARCH_BYTES_MAX, 1 / 2))
@@ -164,7 +168,7 @@ class Pages:
             return None
         totals, behind = await self._overview(visit.visitor)
         traffic = self._gateway.traffic.visit()
-        if traffic and traffic[-1].sync_ms > SLOW_SYNC_MS:
+        if traffic and (traffic[-1].sync_ms or 0) > SLOW_SYNC_MS:
             totals.problems.append(f"Producers wait {traffic[-1].sync_ms:.0f} ms for each sync to disk.")
         return Found([totals, behind], partial(overview_page, totals, traffic, behind))
 
@@ -183,7 +187,7 @@ class Pages:
         match visit.rest:
             case []:
                 wanted = topic_query(query)
-                topics = await topic_list(visitor, wanted, self._gateway.logs, self.slices)
+                topics = await topic_list(visitor, wanted, self.logs, self.slices)
                 return Found([topics], partial(topics_page, topics, wanted, can_change=self.can_change))
             case [name]:
                 return await self._topic(self.topic_image(name, visitor), visit)
@@ -195,8 +199,9 @@ class Pages:
                 readers = await self.groups.of_topic(visitor, self.topic_image(name, visitor).name)
                 return Found([readers], partial(topic_groups_page, name, readers))
             case [name, "deletion"]:
-                plan = await plan_deletion(visitor, self.topic_image(name, visitor), query)
-                return Found([plan], partial(deletion_page, plan))
+                topic = self.topic_image(name, visitor)
+                plan = await plan_deletion(visitor, topic, query)
+                return Found([plan], partial(deletion_page, plan, topic))
         return None
 
     async def _find_group(self, visit: Visit) -> Found | None:
@@ -224,8 +229,8 @@ class Pages:
         if visit.rest:
             return None
         text = visit.query.get("filter", "")
-        transactions = await transaction_list(visit.visitor, text)
-        return Found([transactions], partial(transactions_page, transactions, text))
+        ids, blocking = await asyncio.gather(transaction_list(visit.visitor, text), self.blocking.read(visit.visitor))
+        return Found([ids, blocking], partial(transactions_page, ids, blocking, text, can_change=self.can_change))
 
     async def _find_schema(self, visit: Visit) -> Found | None:
         ask = visit.visitor.registry_to_read()
@@ -271,11 +276,11 @@ class Pages:
     async def _find_moves(self, visit: Visit) -> Found | None:
         match visit.rest:
             case []:
-                moves = await running_moves(visit.visitor, self.slices)
+                moves = await running_moves(visit.visitor, self._move_progress, self.slices)
                 return Found([moves], partial(moves_page, moves, can_change=self.can_change))
             case ["plan"]:
-                planned = await plan_moves(visit.visitor, visit.query, self._gateway.logs, self.slices)
-                return Found([planned], partial(move_plan_page, planned))
+                planned = await plan_moves(visit.visitor, visit.query, self.logs, self.slices)
+                return Found([planned], partial(move_plan_page, planned, move_effect(visit.visitor, planned)))
         return None
 
     async def _find_matches(self, visit: Visit) -> Found | None:
@@ -332,7 +337,7 @@ class Pages:
                 return Messages(notes=[as_sentence(str(error))])
 
         details, messages = await asyncio.gather(
-            topic_details(visitor, topic, self._gateway.logs, self.slices), messages_found()
+            topic_details(visitor, topic, self.logs, self.slices), messages_found()
         )
         copying = self.duplicates.progress(topic)
         if copying is not None and visitor.may(DESCRIBE_TOPIC, copying.source):

@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from heapq import nsmallest
 
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.extensions.console.gateway.nodes import ask_nodes
+from millstream.broker.extensions.console.gateway.nodes import ask_coordinators
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.groups.group_views import group_names
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import page
-from millstream.broker.metadata import SCHEMAS
+from millstream.broker.metadata import CONSUMER_OFFSETS, SCHEMAS
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import DESCRIBE_CLUSTER, READ_TOPIC
@@ -56,10 +56,10 @@ async def search(visitor: Visitor, text: str, slices: Slices) -> Matches:
         return [Match("topic", name, address("topics", name)) for name in found]
 
     async def groups() -> list[Match]:
-        async def ask_node(node_id: int, peer: PeerConnection) -> list[str]:
-            return await group_names(visitor, node_id, peer)
+        async def ask_node(_: int, peer: PeerConnection) -> list[str]:
+            return await group_names(visitor, peer)
 
-        of_nodes = await ask_nodes(visitor.view.active_nodes(), visitor.connect, ask_node, "Groups", notes, TIMEOUT_S)
+        of_nodes = await ask_coordinators(visitor, CONSUMER_OFFSETS, ask_node, "Groups", notes, TIMEOUT_S)
         names = [name for found in of_nodes for name in found]
         found = await slices.run(_best(names, text))
         return [Match("group", name, address("groups", name)) for name in found]
@@ -68,7 +68,10 @@ async def search(visitor: Visitor, text: str, slices: Slices) -> Matches:
         ask = visitor.registry_to_read() if visitor.may(READ_TOPIC, SCHEMAS) else None
         if ask is None:
             return []
-        found = await slices.run(_best(await ask("/subjects", "") or [], text))
+        subjects = await ask("/subjects", "")
+        if subjects is None:
+            notes.append("Schemas are missing: the schema registry did not answer.")
+        found = await slices.run(_best(subjects or [], text))
         return [Match("schema", name, address("schemas", name)) for name in found]
 
     async def users() -> list[Match]:
@@ -151,7 +154,7 @@ def search_page(view: Matches, text: str) -> Html:
         )
         for match in view.matches
     ]
-    if not rows:
+    if not rows and not view.notes:
         rows = [
             element("li", "Nothing has these letters in its name." if text.strip() else "Type a few letters above.")
         ]

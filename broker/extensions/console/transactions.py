@@ -5,13 +5,23 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from millstream.broker.extensions.console.gateway.nodes import ask_nodes
+from millstream.broker.extensions.console.blocking_transactions import BlockingList, blocking_section
+from millstream.broker.extensions.console.gateway.nodes import ask_coordinators, require_listed
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.rendering.html import Html, element
-from millstream.broker.extensions.console.rendering.layout import UNKNOWN, filter_field, found_line, page, table
+from millstream.broker.extensions.console.rendering.layout import (
+    NONE,
+    REFRESH_S,
+    filter_field,
+    found_line,
+    nothing,
+    page,
+    problems,
+    table,
+)
 from millstream.broker.extensions.console.rendering.times import time_element
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
-from millstream.broker.metadata import name_partitions
+from millstream.broker.metadata import TRANSACTION_STATE, name_partitions
 from millstream.broker.network import PeerConnection
 from millstream.protocol.messages.transaction_states import (
     DescribeTransactionsRequest,
@@ -58,6 +68,7 @@ async def transaction_list(visitor: Visitor, text: str) -> TransactionList:
         listed = await peer.send(
             ListTransactionsRequest(), ListTransactionsResponse, version=VERSION, timeout_ms=TIMEOUT_MS
         )
+        require_listed(listed.error_code)
         # Open transactions come first, because they are the ones that hold consumers back.
         states = listed.transaction_states
         ranked = [(each.transaction_state not in OPEN_STATES, each.transactional_id) for each in states]
@@ -68,7 +79,7 @@ async def transaction_list(visitor: Visitor, text: str) -> TransactionList:
         described = await peer.send(request, DescribeTransactionsResponse, version=VERSION, timeout_ms=TIMEOUT_MS)
         return [_view(each, node_id) for each in described.transaction_states if not each.error_code]
 
-    found = await ask_nodes(visitor.view.active_nodes(), visitor.connect, ask, "The transactions", result.notes)
+    found = await ask_coordinators(visitor, TRANSACTION_STATE, ask, "The transactions", result.notes)
     result.transactions = sorted((each for views in found for each in views), key=lambda each: each.transactional_id)
     return result
 
@@ -86,7 +97,7 @@ def _view(state: TransactionState, node_id: int) -> TransactionView:
     )
 
 
-def transactions_page(view: TransactionList, text: str) -> Html:
+def transactions_page(view: TransactionList, blocking: BlockingList, text: str, *, can_change: bool) -> Html:
     if view.transactions:
         columns = (
             "Transactional id",
@@ -98,23 +109,17 @@ def transactions_page(view: TransactionList, text: str) -> Html:
             "Coordinator",
         )
         content = table(columns, map(_row, view.transactions))
-    elif text:
-        content = element("p", "No transactional id has this text.", class_="empty")
     else:
-        content = element("p", "No producer has used transactions yet.", class_="empty")
+        reason = "No transactional id has this text." if text else "The coordinators know no transactional id."
+        content = nothing(reason, is_partial=bool(view.notes))
     return page(
         "Transactions",
         element("h1", "Transactions"),
+        element("div", blocking_section(blocking, can_change=can_change), id="live", data_refresh=REFRESH_S),
+        element("h2", "Transactional ids"),
         element("form", filter_field(text, "Filter transactional ids"), class_="bar", role="search", data_live=True),
-        found_line(len(view.transactions), len(view.transactions), "transactional id"),
-        element("div", *[element("p", note, class_="problem") for note in view.notes], content, id="results"),
-        element(
-            "p",
-            "Readers with isolation.level=read_committed wait for open transactions. ",
-            element("code", "millstream transactions find-hanging"),
-            " finds those that nobody will end.",
-            class_="quiet",
-        ),
+        found_line(len(view.transactions), len(view.transactions), "transactional id", view.notes),
+        element("div", problems(view.notes), content, id="results"),
         section="transactions",
     )
 
@@ -123,8 +128,8 @@ def _row(each: TransactionView) -> Sequence[object]:
     return (
         each.transactional_id,
         element("span", each.state, class_="state"),
-        UNKNOWN if each.started_ms is None else time_element(each.started_ms),
-        name_partitions(each.partitions, PARTITIONS_SHOWN) or UNKNOWN,
+        NONE if each.started_ms is None else time_element(each.started_ms),
+        name_partitions(each.partitions, PARTITIONS_SHOWN) or NONE,
         each.producer_id,
         each.producer_epoch,
         f"Node {each.coordinator}",

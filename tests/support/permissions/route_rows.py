@@ -139,6 +139,12 @@ GROUPS = [
         [given.dead_letter],
         knows_topic=True,
     ),
+    action(
+        "/transactions/abort",
+        [TOPIC.READ, TRANSACTION.WRITE],
+        {"topic": "$topic", "partition": 0, "start_offset": 1},
+        [given.transaction],
+    ),
     Route(
         "GET /transactions?filter=$tag",
         [],

@@ -8,11 +8,13 @@ import re
 import ssl
 import urllib.error
 import urllib.request
+from html import unescape
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
 TIMEOUT_S = 60.0
+CHANGED = "changed"
 
 
 class ConsoleClient:
@@ -37,6 +39,14 @@ class ConsoleClient:
         location: str = json.loads(self._send(path, form, {"Accept": "application/json"}))["location"]
         return location
 
+    def submit(self, path, **form):
+        """Send a form as a page does. Returns the `Confirmation` that it needs, "changed", or why nothing changed."""
+        answer = json.loads(self._send(path, {"shown": "", **form}, {"Accept": "application/json"}))
+        return Confirmation(self, answer["confirmation"]) if "confirmation" in answer else answer.get("error", CHANGED)
+
+    def preview(self, path):
+        return Confirmation(self, self.page(path).partition('class="confirmation">')[2])
+
     def warnings(self, path: str, **form: object) -> str:
         """Make a change, and return its warnings."""
         return " ".join(json.loads(self._send(path, form, {"Accept": "application/json"})).get("warnings", []))
@@ -56,6 +66,23 @@ class ConsoleClient:
         with urllib.request.urlopen(request, timeout=TIMEOUT_S, context=self._tls) as response:
             text: str = response.read().decode()
         return text
+
+
+class Confirmation:
+    """What a change would lose, as `text`, and the form that confirms it."""
+
+    def __init__(self, console, html):
+        self._console, self.html = console, html
+        self.text = text_of(html)
+
+    def confirm(self, **typed):
+        [path] = re.findall(r'action="([^"]*)"', self.html)
+        hidden = re.findall(r'type="hidden" name="([^"]*)" value="([^"]*)"', self.html)
+        return self._console.submit(unescape(path), **{name: unescape(value) for name, value in hidden}, **typed)
+
+
+def text_of(html):
+    return " ".join(unescape(re.sub("<[^>]*>", " ", html)).split())
 
 
 def console_url(log: Path) -> str:

@@ -74,7 +74,14 @@ const chooseOptions = async (fields) => {
   if (await title.isVisible()) await use(title);
   await fill(page.locator("#messages"), fields);
 };
-const confirm = async (title, name) => send(title, { "Type the name to confirm": name }, "Delete");
+// A change that loses something shows its effect first.
+const confirm = async (effect, name) => {
+  const shown = page.locator(".confirmation");
+  await shown.getByText(effect).first().waitFor();
+  assert.deepEqual(await findProblems(page), []);
+  if (name) await fill(shown, { "Type the name to confirm": name });
+  await use(shown.getByRole("button"));
+};
 
 const topic = `made.${suffix}`;
 const tasks = {
@@ -90,7 +97,9 @@ const tasks = {
     await refused("log.retention.ms");
     const value = String(86_400_000 + process.pid);
     await send("Change a setting", { Value: value }, "Change");
-    await page.locator("#settings td", { hasText: value }).first().waitFor();
+    await confirm("Messages that are older than 24 h are deleted");
+    await press(page.locator("#settings tr", { hasText: value }).first(), "Use the default");
+    await page.locator("#settings td", { hasText: value }).first().waitFor({ state: "detached" });
   },
   async "create a topic with settings"() {
     await menu("Topics");
@@ -103,13 +112,16 @@ const tasks = {
   async "change a setting, and set the default again"() {
     await open(topic);
     await send("Change a setting", { Setting: "cleanup.policy", Value: "compact" }, "Change");
+    await confirm("Only the newest message of each key stays");
     await see("2 changed");
-    await send("Change a setting", { Setting: "cleanup.policy" }, "Change");
+    await press(page.locator("#settings tr", { hasText: "cleanup.policy" }).first(), "Use the default");
+    await confirm("Messages that are older than");
     await see("1 changed");
   },
   async "add partitions"() {
     await open(topic);
-    await send("Add partitions", { "New number": "3" }, "Add");
+    await send("Add partitions", { "Number of partitions": "3" }, "Add");
+    await confirm("Most keys get another partition");
     await page.locator("#partitions tbody tr").nth(2).waitFor();
   },
   async "change the number of replicas"() {
@@ -138,7 +150,7 @@ const tasks = {
     await menu("Topics");
     await page.getByPlaceholder("Filter topics").fill("order");
     await page.waitForURL("**filter=order*");
-    await link("Records");
+    await link("Offsets");
     await page.locator("th[aria-sort=descending]").waitFor();
     assert.match(page.url(), /filter=order/);
   },
@@ -304,8 +316,7 @@ const tasks = {
     await see("type the offset before which messages are deleted");
     await page.goBack();
     await send("Delete messages", { Messages: "end" }, "Preview");
-    await page.getByPlaceholder(topic).fill(topic);
-    await use(page.locator("main form button").first());
+    await confirm("will lose all of its messages", topic);
     await page.waitForURL(`**/topics/${topic}`);
     await see("This topic has no messages");
   },
@@ -317,9 +328,10 @@ const tasks = {
   },
   async "delete a topic"() {
     await open(topic);
-    await confirm(`Delete ${topic}`, "another");
+    await press(page, `Delete ${topic}…`);
+    await confirm("All messages and settings", "another");
     await refused("type its name");
-    await confirm(`Delete ${topic}`, topic);
+    await confirm("All messages and settings", topic);
     await page.waitForURL("**/topics");
   },
   async "see the lag and members of a group"() {
@@ -330,7 +342,7 @@ const tasks = {
     await page.locator("#live tbody tr").nth(1).waitFor();
   },
   async "reset offsets to the beginning, a time, an offset and the end"() {
-    const choices = [["earliest", {}], ["time", { "Time (America/New_York)": "2026-01-01T00:00:00" }], ["offset", { Offset: "5" }], ["latest", {}]];
+    const choices = [["earliest", {}], ["offset", { Offset: "5" }], ["time", { "Time (America/New_York)": "2026-01-01T00:00:00" }], ["latest", {}]];
     for (const [to, fields] of choices) {
       await page.goto(`${url}/groups/report`);
       await send("Change the offsets", { Continue: to, ...fields }, "Preview");
@@ -371,7 +383,8 @@ const tasks = {
   },
   async "delete a subject"() {
     await page.goto(`${url}/schemas/pay.${suffix}-value`);
-    await confirm("Delete pay", `pay.${suffix}-value`);
+    await press(page, `Delete pay.${suffix}-value…`);
+    await confirm("It loses 2 versions", `pay.${suffix}-value`);
     await page.waitForURL("**/schemas");
   },
   async "add a user, permissions and a quota, and remove them"() {
@@ -383,17 +396,17 @@ const tasks = {
     await refused("may");
     await send("Add a permission", { Permission: `${user} may read orders*` }, "Add");
     await use(page.getByRole("link", { name: `${user} may read orders*` }));
-    await press(page, "Delete the permission");
+    await press(page, "Delete the permission…");
+    await confirm("can no longer read");
     await page.waitForURL("**/access");
     await send("Set a quota", { User: user, Quota: "producer_byte_rate", Limit: "fast" }, "Set");
     await refused("must be a number");
     await send("Set a quota", { Limit: "1000000" }, "Set");
     await see("1,000,000");
-    await send("Set a quota", { User: user, Quota: "producer_byte_rate", Limit: "" }, "Set");
+    await Promise.all([page.waitForEvent("load"), press(page.locator("tr", { hasText: `user ${user}` }), "Remove")]);
     const row = page.locator("tr", { hasText: user }).first();
-    await use(row.locator("summary"));
-    await row.getByLabel("Type the name to confirm").fill(user);
-    await press(row, "Delete");
+    await press(row, "Delete…");
+    await confirm("can no longer log in", user);
     await row.waitFor({ state: "detached" });
   },
   async "find anything with the keyboard"() {
@@ -444,14 +457,15 @@ const connectTasks = {
     await change(press(page, "Resume"));
     await state("running");
     await change(press(page, "Restart with all tasks"));
-    const confirmed = { "Type the name to confirm": connector };
-    await send("Begin again", confirmed, "Forget the offsets");
-    await refused("STOPPED");
+    await press(page, "Forget the offsets, and begin again…");
+    await refused("first, and resume it afterwards");
     await change(press(page, "Stop"));
     await state("stopped");
-    await change(send("Begin again", confirmed, "Forget the offsets"));
+    await press(page, "Forget the offsets, and begin again…");
+    await change(confirm("It loses its offsets", connector));
     await see("The change was made.");
-    await confirm(`Delete ${connector}`, connector);
+    await press(page, `Delete ${connector}…`);
+    await confirm("The connector stops", connector);
     await page.waitForURL("**/connect");
   },
 };

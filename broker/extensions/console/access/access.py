@@ -3,16 +3,34 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from http import HTTPStatus
 
+from millstream.broker.extensions.console.access.permission_loss import require_administrator
 from millstream.broker.extensions.console.access.permissions import AclView, all_acls, required
-from millstream.broker.extensions.console.confirmation import require_name
+from millstream.broker.extensions.console.confirmation import (
+    Effect,
+    Form,
+    Unchanged,
+    confirm,
+    is_from_page,
+    require_name,
+)
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
+from millstream.broker.extensions.console.rendering.layout import spaced
 from millstream.broker.network.http import HttpError
-from millstream.broker.security import ITERATIONS_MIN, SALT_BYTES, SCRAM_MECHANISMS, QuotaKey, salt_password
+from millstream.broker.security import (
+    ALTER_CLUSTER,
+    ITERATIONS_MIN,
+    SALT_BYTES,
+    SCRAM_MECHANISMS,
+    QuotaKey,
+    salt_password,
+)
+from millstream.broker.text import count_text
 from millstream.protocol.messages.quotas import (
     AlterClientQuotasRequest,
     AlterClientQuotasRequestEntryData,
@@ -28,8 +46,8 @@ from millstream.protocol.messages.scram import (
 )
 
 ENTITY_TYPES = ("user", "client-id", "ip")
-
-Form = Mapping[str, str]
+# A number as the table of quotas prints it.
+_GROUPED = re.compile(r"[1-9][0-9]{0,2}(,[0-9]{3})+(\.[0-9]+)?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +117,9 @@ async def _quotas(visitor: Visitor, view: AccessView, _: object) -> None:
 async def change_user(visitor: Visitor, form: Form) -> None:
     """Set the password of a user, who may be new."""
     name, password = required(form, "name"), required(form, "password")
+    if is_from_page(form) and name in visitor.view.password_users():
+        losses = [f"{name} exists. Clients with its present SCRAM password can no longer log in."]
+        confirm(form, Effect(title=f"Replace the password of {name}", button="Replace", losses=losses))
     credentials = []
     for mechanism, number in SCRAM_MECHANISMS.items():
         salt = secrets.token_bytes(SALT_BYTES)
@@ -115,9 +136,6 @@ async def change_user(visitor: Visitor, form: Form) -> None:
 
 async def delete_user(visitor: Visitor, form: Form) -> None:
     name = required(form, "name")
-    # The console's form always has the field `confirm`. Scripts may leave it out, and then need no confirmation.
-    if "confirm" in form:
-        require_name(form, name)
     described = await visitor.call(DescribeUserScramCredentialsRequest(users=None))
     deletions = [
         ScramCredentialDeletion(name=name, mechanism=info.mechanism)
@@ -127,25 +145,48 @@ async def delete_user(visitor: Visitor, form: Form) -> None:
     ]
     if not deletions:
         raise HttpError(HTTPStatus.NOT_FOUND, f"there is no user {name}")
+    acls = visitor.view.whole(ALTER_CLUSTER).acls
+    await require_administrator(visitor, acls, name)
+    if is_from_page(form):
+        count = sum(acl.principal == f"User:{name}" for acl in acls)
+        losses = [
+            "You can no longer log in." if name == visitor.user else f"Clients can no longer log in as {name}.",
+            f"Its quotas and its {count_text(count, 'permission')} stay, and apply to a new user with this name.",
+        ]
+        confirm(form, Effect(title=f"Delete the user {spaced(name)}", button="Delete", losses=losses, name=name))
+    # A program may leave out the field `confirm`.
+    if "confirm" in form:
+        require_name(form, name)
     response = await visitor.call(AlterUserScramCredentialsRequest(deletions=deletions))
     for result in response.results:
         check(result)
 
 
 async def change_quota(visitor: Visitor, form: Form) -> None:
-    """Set or remove a quota. The fields `user`, `client-id` and `ip` name the entity, `*` the default of a type."""
-    key, text = required(form, "quota").strip(), form.get("value", "").strip()
+    """Set or remove a quota. The fields `user`, `client-id` and `ip` name the entity, `*` the default of a type.
+
+    Without the field `value`, the quota is removed."""
+    key, text = required(form, "quota").strip(), form.get("value", "0").strip()
     try:
-        value = float(text or 0)
+        value = float(text.replace(",", "") if _GROUPED.fullmatch(text) else text)
     except ValueError:
-        raise HttpError(HTTPStatus.BAD_REQUEST, "value must be a number, or empty to remove the quota") from None
+        reason = 'value must be a number. To remove the quota, choose "Remove", or leave out the field value'
+        raise HttpError(HTTPStatus.BAD_REQUEST, reason) from None
     names = {**form, "ip": form.get("ip", "").strip()}
     entity = [
         EntityData(entity_type=kind, entity_name=None if names[kind].strip() == "*" else names[kind])
         for kind in ENTITY_TYPES
         if names.get(kind, "").strip()
     ]
-    change = AlterClientQuotasRequestEntryData(entity=entity, ops=[OpData(key=key, value=value, remove=not text)])
+    if is_from_page(form):
+        wanted = {each.entity_type: each.entity_name for each in entity}
+        present = [
+            each.value for each in (await access_view(visitor)).quotas if (each.entity, each.quota) == (wanted, key)
+        ]
+        if present == ([value] if "value" in form else []):
+            raise Unchanged(f"{key} has this limit already")
+    operation = OpData(key=key, value=value, remove="value" not in form)
+    change = AlterClientQuotasRequestEntryData(entity=entity, ops=[operation])
     check((await visitor.call(AlterClientQuotasRequest(entries=[change]))).entries[0])
 
 

@@ -5,25 +5,28 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import asdict
 from enum import IntEnum
+from functools import partial
 from typing import TypeVar
 
 from millstream.broker.extensions.console.access.access import (
     QUOTAS,
     AccessView,
     QuotaView,
-    UserView,
 )
 from millstream.broker.extensions.console.access.permissions import AclDetails, AclView
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import (
     action,
+    button,
     deletion,
     filter_field,
     form,
     hidden_fields,
     labelled,
     page,
+    problems,
     select,
+    spaced,
     table,
     text_field,
 )
@@ -43,7 +46,7 @@ def access_page(view: AccessView, text: str, *, can_change: bool) -> Html:
     return page(
         "Access",
         element("h1", "Access"),
-        *[element("p", note, class_="problem") for note in view.notes],
+        problems(view.notes),
         element("form", filter_field(text, "Filter users and permissions"), class_="bar", role="search", data_live=True)
         if view.users or view.acls
         else None,
@@ -54,11 +57,11 @@ def access_page(view: AccessView, text: str, *, can_change: bool) -> Html:
                 ("User", "Logs in with", ""),
                 users,
                 lambda user: (
-                    _spaced(user.name),
+                    spaced(user.name),
                     ", ".join(user.mechanisms),
-                    _user_deletion(user) if can_change else None,
+                    deletion("Delete", "/access/users/delete", name=user.name) if can_change else None,
                 ),
-                "No user has this text in the name." if view.users else "There are no users with a password.",
+                "No user has this text in the name." if view.users else "There are no SCRAM users.",
                 _user_creation() if can_change else None,
                 is_hidden="users" in view.hidden,
             ),
@@ -76,9 +79,9 @@ def access_page(view: AccessView, text: str, *, can_change: bool) -> Html:
         ),
         _section(
             "Quotas",
-            ("For", "Quota", "#Limit"),
+            ("For", "Quota", "#Limit", ""),
             view.quotas,
-            lambda quota: (_entity(quota), quota.quota, f"{quota.value:,.10g}"),
+            partial(_quota_row, can_change=can_change),
             "There are no quotas.",
             _quota_change() if can_change else None,
             is_hidden="quotas" in view.hidden,
@@ -105,11 +108,6 @@ def _section(
     return element("section", element("h2", title), content, rest, *forms)
 
 
-def _spaced(name: str) -> str:
-    """The name, quoted if it begins or ends with a space. Nobody would see that space otherwise."""
-    return name if name == name.strip() else f'"{name}"'
-
-
 def _user_creation() -> Html:
     return action(
         "Add a user, or change a password",
@@ -120,11 +118,6 @@ def _user_creation() -> Html:
         ),
         button="Save",
     )
-
-
-def _user_deletion(user: UserView) -> Html:
-    text = f"{user.name} can then no longer log in. The permissions and quotas stay."
-    return deletion("Delete", "/access/users/delete", user.name, element("p", text, class_="quiet"), name=user.name)
 
 
 def _acl_row(acl: AclView) -> tuple[object, ...]:
@@ -166,7 +159,14 @@ def _permission_creation() -> Html:
 def acl_page(view: AclDetails, *, can_change: bool) -> Html:
     """The page of one ACL: what changes if it is deleted, and the forms that change and delete it."""
     acl = view.acl
-    fields = hidden_fields(_fields(acl))
+    fields = _fields(acl)
+    change = form(
+        "/access/permissions",
+        *hidden_fields(fields),
+        _sentence_field(acl.sentence),
+        button="Change",
+        present=asdict(acl),
+    )
     return page(
         acl.sentence,
         element("p", element("a", "Access", href="/access"), class_="path"),
@@ -175,9 +175,9 @@ def acl_page(view: AclDetails, *, can_change: bool) -> Html:
         element("ul", *[element("li", f"{sentence}.") for sentence in view.changes])
         if view.changes
         else element("p", "Nothing changes: the other permissions have the same effect."),
-        form("/access/acls/delete", *fields, button="Delete the permission", is_dangerous=True) if can_change else None,
+        deletion("Delete the permission", "/access/acls/delete", **fields) if can_change else None,
         element("h2", "Change it") if can_change else None,
-        form("/access/permissions", *fields, _sentence_field(acl.sentence), button="Change") if can_change else None,
+        change if can_change else None,
         section="access",
     )
 
@@ -200,10 +200,15 @@ def _acl_creation() -> Html:
     )
 
 
-def _entity(quota: QuotaView) -> str:
-    return ", ".join(
-        [f"{kind} {'(default)' if name is None else _spaced(name)}" for kind, name in quota.entity.items()]
+def _quota_row(quota: QuotaView, *, can_change: bool) -> tuple[object, ...]:
+    entity = ", ".join(
+        [f"{kind} {'(default)' if name is None else spaced(name)}" for kind, name in quota.entity.items()]
     )
+    fields = {kind: "*" if name is None else name for kind, name in quota.entity.items()}
+    # In the form, a user with the name * would mean the default.
+    can_remove = can_change and "*" not in quota.entity.values()
+    removal = button("Remove", "/access/quotas", quota=quota.quota, **fields) if can_remove else None
+    return entity, quota.quota, f"{quota.value:,}".removesuffix(".0"), removal
 
 
 def _quota_change() -> Html:
@@ -217,6 +222,6 @@ def _quota_change() -> Html:
         labelled("Client id", text_field("client-id")),
         labelled("IP address", text_field("ip")),
         labelled("Quota", select("quota", [(key, key) for key in QUOTAS], "")),
-        labelled("Limit", text_field("value", inputmode="decimal", placeholder="empty: no limit")),
+        labelled("Limit", text_field("value", inputmode="decimal", required=True)),
         button="Set",
     )

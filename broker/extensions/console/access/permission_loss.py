@@ -1,17 +1,25 @@
-"""Finds which permissions users lose or gain if one ACL is deleted and all other ACLs stay."""
+"""Finds which permissions users lose or gain if some ACLs are created or deleted, and all others stay."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+import asyncio
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from http import HTTPStatus
 from ipaddress import ip_network
-from itertools import islice
 
-from millstream.broker.extensions.console.access.permission_sentences import verb, where, who
+from millstream.broker.extensions.console.access.permission_sentences import sentence_of, verb, where, who
+from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.metadata import name_some
+from millstream.broker.network.http import HttpError
 from millstream.broker.security import (
+    CLUSTER_NAME,
     CLUSTER_OPERATIONS,
+    DESCRIBE_CLUSTER,
     GROUP_OPERATIONS,
     TOPIC_OPERATIONS,
     Acl,
+    AclEffect,
     AclFilter,
     Authorizer,
     Operation,
@@ -20,7 +28,8 @@ from millstream.broker.security import (
 )
 from millstream.protocol.messages.acls import MATCH
 
-TOPICS_EXAMINED_MAX = 1000
+# For one ACL: how many principals and hosts are examined, and how many pairs of those and a topic.
+CLIENTS_MAX, COMPARISONS_MAX = 200, 2000
 NAMES_SHOWN = 5
 # Appended to the prefix of an ACL, this makes a sample name that matches the prefix, and has no ACL of its own.
 _ANY_END = "\uffff"
@@ -32,38 +41,88 @@ _OPERATIONS = {
 }
 
 
-def changes_without(acl: Acl, before: Authorizer, after: Authorizer, topics: Iterable[str]) -> list[str]:
-    """Sentences that say which permissions users lose or gain if `acl` is deleted.
+@dataclass(frozen=True, slots=True)
+class AclChanges:
+    """Sentences about the permissions that users lose and gain. With `is_partial`, a limit has hidden some."""
 
-    `before` has all entries, and `after` lacks `acl`. `topics` are those that exist."""
-    names: Collection[str] = ()
-    if acl.resource is Resource.TOPIC:
-        concerned = (name for name in topics if AclFilter(pattern=MATCH, name=name).matches(acl))
-        names = list(islice(concerned, TOPICS_EXAMINED_MAX))
-    samples = names or [_sample(acl)]
-    host = _address(acl.host)
-    sentences = []
-    for principal in dict.fromkeys((acl.principal, _EVERYBODY)):
-        # The resource names, grouped by (operations that are lost, operations that become allowed).
-        changed: dict[tuple[tuple[Operation, ...], tuple[Operation, ...]], list[str]] = {}
-        for name in samples:
-            lost, gained = [], []
-            for operation in _operations(acl.resource):
-                was_allowed = before.decide(principal, host, operation, acl.resource, name)[0]
-                is_allowed = after.decide(principal, host, operation, acl.resource, name)[0]
-                if was_allowed and not is_allowed:
-                    lost.append(operation)
-                elif is_allowed and not was_allowed:
-                    gained.append(operation)
-            if lost or gained:
-                changed.setdefault((tuple(lost), tuple(gained)), []).append(name)
-        for (lost_here, gained_here), found in changed.items():
-            resources = _list(found) if names else where(acl)
-            if lost_here:
-                sentences.append(f"{who(principal)} can no longer {_verbs(lost_here)} {resources}")
-            if gained_here:
-                sentences.append(f"{who(principal)} can then {_verbs(gained_here)} {resources}")
-    return sentences
+    lost: list[str]
+    gained: list[str]
+    is_partial: bool
+
+
+async def acl_changes(visitor: Visitor, acls: frozenset[Acl]) -> AclChanges:
+    """What changes if the cluster has `acls` instead of its present ones."""
+    image = visitor.view.whole(DESCRIBE_CLUSTER)
+    return await asyncio.to_thread(compare_acls, image.acls, acls, visitor.view.new_authorizer, image.topics_by_name)
+
+
+def compare_acls(
+    present: frozenset[Acl], wanted: frozenset[Acl], new_authorizer: Callable[[], Authorizer], topics: Collection[str]
+) -> AclChanges:
+    before, after = new_authorizer(), new_authorizer()
+    before.update(present)
+    after.update(wanted)
+    lost: list[str] = []
+    gained: list[str] = []
+    is_partial = False
+    for acl in sorted(present ^ wanted, key=sentence_of):
+        candidates = topics if acl.resource is Resource.TOPIC else ()
+        names = sorted(name for name in candidates if AclFilter(pattern=MATCH, name=name).matches(acl))
+        clients = _clients(acl, present)
+        examined = names[: COMPARISONS_MAX // min(len(clients), CLIENTS_MAX)]
+        is_partial |= len(clients) > CLIENTS_MAX or examined != names
+        for client in clients[:CLIENTS_MAX]:
+            lost += _sentences("can no longer", acl, client, examined, before, after)
+            gained += _sentences("can then", acl, client, examined, after, before)
+    return AclChanges(list(dict.fromkeys(lost)), list(dict.fromkeys(gained)), is_partial)
+
+
+async def require_administrator(visitor: Visitor, acls: frozenset[Acl], deleted_user: str = "") -> None:
+    """Raises HttpError if, with `acls` and without `deleted_user`, nobody could manage users in the console."""
+    if visitor.user is None:
+        return
+    users, authorizer = visitor.view.password_users(deleted_user), visitor.view.new_authorizer()
+
+    def has_one() -> bool:
+        authorizer.update(frozenset(acl for acl in acls if acl.resource is Resource.CLUSTER))
+        return any(
+            authorizer.decide(f"User:{user}", visitor.host, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)[0]
+            for user in users
+        )
+
+    if not (await asyncio.to_thread(has_one) if visitor.view.has_authorizer else users):
+        reason = "nobody with a password could manage users and permissions afterwards. Add another administrator first"
+        raise HttpError(HTTPStatus.CONFLICT, reason)
+
+
+def _clients(acl: Acl, others: Iterable[Acl]) -> list[tuple[str, str]]:
+    """The principals and hosts to examine. An entry that denies also overrules the narrower ones that allow."""
+    overruled = {
+        (each.principal, each.host if acl.host == "*" else acl.host)
+        for each in (others if acl.effect is AclEffect.DENY else ())
+        if each.resource is acl.resource and acl.principal in (each.principal, _EVERYBODY)
+    }
+    return list(dict.fromkeys([(acl.principal, acl.host), (_EVERYBODY, acl.host), *sorted(overruled)]))
+
+
+def _sentences(
+    can: str, acl: Acl, client: tuple[str, str], topics: Sequence[str], allowing: Authorizer, denying: Authorizer
+) -> Iterator[str]:
+    """What only `allowing` allows the client, in these `topics` or else in the resources of `acl`."""
+    principal, host = client
+    address = _address(host)
+    names_by_operations: dict[tuple[Operation, ...], list[str]] = {}
+    for name in topics or [_sample(acl)]:
+        if operations := tuple(
+            each
+            for each in _operations(acl.resource)
+            if allowing.decide(principal, address, each, acl.resource, name)[0]
+            and not denying.decide(principal, address, each, acl.resource, name)[0]
+        ):
+            names_by_operations.setdefault(operations, []).append(name)
+    for operations, names in names_by_operations.items():
+        resources = name_some(names, NAMES_SHOWN) if topics else where(acl)
+        yield f"{who(principal)} {can} {_verbs(operations)} {resources}{'' if host == '*' else f' from {host}'}"
 
 
 def _address(host: str) -> str:
@@ -90,9 +149,3 @@ def _operations(resource: Resource) -> list[Operation]:
 def _verbs(operations: Sequence[Operation]) -> str:
     verbs = [verb(each) for each in operations]
     return " and ".join([", ".join(verbs[:-1]), verbs[-1]]) if len(verbs) > 1 else verbs[0]
-
-
-def _list(names: Sequence[str]) -> str:
-    shown = ", ".join(names[:NAMES_SHOWN])
-    more = len(names) - NAMES_SHOWN
-    return f"{shown} and {more:,} more" if more > 0 else shown

@@ -1,9 +1,9 @@
-"""Lists, creates, replaces and deletes ACLs for the console, and previews the effect of deleting one."""
+"""Lists, creates, replaces and deletes ACLs for the console, with the effect on users."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from http import HTTPStatus
@@ -12,11 +12,14 @@ from typing import TypeVar
 from millstream.broker.client.acls import EVERYTHING, create_request, describe_request, only
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.acl_mistakes import acl_mistake
-from millstream.broker.extensions.console.access.permission_loss import changes_without
+from millstream.broker.extensions.console.access.permission_loss import acl_changes, require_administrator
 from millstream.broker.extensions.console.access.permission_sentences import acls_of, sentence_of
+from millstream.broker.extensions.console.confirmation import Effect, Form, Unchanged, confirm, is_from_page
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
+from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import (
+    ALTER_CLUSTER,
     DESCRIBE_CLUSTER,
     Acl,
     AclEffect,
@@ -30,8 +33,8 @@ from millstream.broker.text import with_full_stop
 from millstream.protocol.messages.acls import MATCH, AclDescription, DeleteAclsRequest, DescribeAclsResource
 
 READ_OR_WRITE = (Operation.READ, Operation.WRITE, Operation.ALL)
+_PARTIAL = "There may be more changes: not all topics and users were examined"
 
-Form = Mapping[str, str]
 Number = TypeVar("Number", bound=IntEnum)
 
 
@@ -92,18 +95,15 @@ def _acl_view(acl: Acl) -> AclView:
 
 async def acl_details(visitor: Visitor, form: Form) -> AclDetails:
     """The ACL that `form` names, and which permissions would change if it were deleted. Raises HttpError."""
-    image = visitor.view.whole(DESCRIBE_CLUSTER)
-    acl, acls = _acl_of(form), image.acls
+    acls, acl = visitor.view.whole(DESCRIBE_CLUSTER).acls, _acl_of(form)
+    _require_existing(visitor, acl, acls)
+    changes = await acl_changes(visitor, acls - {acl})
+    return AclDetails(_acl_view(acl), [*changes.lost, *changes.gained, *([_PARTIAL] if changes.is_partial else [])])
+
+
+def _require_existing(visitor: Visitor, acl: Acl, acls: frozenset[Acl]) -> None:
     if not visitor.view.has_authorizer or acl not in acls:
         raise HttpError(HTTPStatus.NOT_FOUND, "there is no such permission any more")
-    before, after = visitor.view.new_authorizer(), visitor.view.new_authorizer()
-
-    def compare() -> list[str]:
-        before.update(acls)
-        after.update(acls - {acl})
-        return changes_without(acl, before, after, image.topics_by_name)
-
-    return AclDetails(_acl_view(acl), await asyncio.to_thread(compare))
 
 
 def permissions_of_topic(visitor: Visitor, name: str) -> Steps[list[str] | None]:
@@ -129,11 +129,11 @@ async def create_acl(visitor: Visitor, form: Form) -> None:
     fields["principal"] = form.get("principal", "").lstrip()
     if fields.get("resource") not in (word_of(Resource.TOPIC), word_of(Resource.CLUSTER)):
         fields["name"] = form.get("name", "")
-    await _create(visitor, [_acl_of(fields)], form)
+    await _change(visitor, form, [_acl_of(fields)])
 
 
 async def delete_acl(visitor: Visitor, form: Form) -> None:
-    await _delete(visitor, _acl_of(form))
+    await _change(visitor, form, [], _acl_of(form))
 
 
 async def change_permission(visitor: Visitor, form: Form) -> None:
@@ -145,22 +145,54 @@ async def change_permission(visitor: Visitor, form: Form) -> None:
     except ValueError as error:
         raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
     replaced = _acl_of(form) if form.get("principal") else None
-    await _create(visitor, acls, form)
-    if replaced is not None and replaced not in acls:
-        await _delete(visitor, replaced)
+    await _change(visitor, form, acls, None if replaced in acls else replaced)
 
 
-async def _create(visitor: Visitor, acls: Sequence[Acl], form: Form) -> None:
-    for acl in acls:
-        if form.get("as_written") != "true" and (mistake := acl_mistake(acl)):
+async def _change(visitor: Visitor, form: Form, created: Sequence[Acl], deleted: Acl | None = None) -> None:
+    for acl in () if form.get("as_written") == "true" else created:
+        if mistake := acl_mistake(acl) or _other_spelling(visitor, acl):
             escape = "If you mean it, use `millstream acls create --as-written`, or send the field as_written=true"
             raise HttpError(HTTPStatus.BAD_REQUEST, f"{with_full_stop(mistake)} {escape}")
-    for result in (await visitor.call(create_request(acls))).results:
+    before = visitor.view.whole(ALTER_CLUSTER).acls
+    after = before.union(created) - {deleted}
+    await require_administrator(visitor, after)
+    if is_from_page(form) and visitor.view.has_authorizer:
+        if deleted is not None:
+            _require_existing(visitor, deleted, before)
+        if after == before:
+            raise Unchanged("this permission exists already")
+        confirm(form, await _effect(visitor, after, created, deleted))
+    for result in (await visitor.call(create_request(created))).results if created else ():
         check(result)
+    if deleted is not None:
+        check((await visitor.call(DeleteAclsRequest(filters=[only(deleted)]))).filter_results[0])
 
 
-async def _delete(visitor: Visitor, acl: Acl) -> None:
-    check((await visitor.call(DeleteAclsRequest(filters=[only(acl)]))).filter_results[0])
+def _other_spelling(visitor: Visitor, acl: Acl) -> str | None:
+    """The mistake in an ACL for Alice if only alice exists. Other unknown users may have certificates or tokens."""
+    users, name = visitor.view.password_users(), acl.principal.removeprefix("User:")
+    meant = None if name in users else min((user for user in users if user.lower() == name.lower()), default=None)
+    return meant and f"there is no user {name}, and capitals count. Did you mean {meant}?"
+
+
+async def _effect(
+    visitor: Visitor, after: frozenset[Acl], created: Sequence[Acl], deleted: Acl | None
+) -> Effect | None:
+    """None if the change only allows more."""
+    changes = await acl_changes(visitor, after)
+    if deleted is None and not changes.lost and all(acl.effect is AclEffect.ALLOW for acl in created):
+        return None
+    steps = [
+        *([f'delete "{sentence_of(deleted)}"'] if deleted else []),
+        *[f'add "{sentence_of(acl)}"' for acl in created],
+    ]
+    return Effect(
+        title=as_sentence(", and ".join(steps)).removesuffix("."),
+        button="Change the permissions",
+        losses=[f"{each}." for each in (*changes.lost, *changes.gained)],
+        counts=[] if changes.lost or changes.is_partial else ["No user loses a present permission."],
+        notes=[f"{_PARTIAL}."] if changes.is_partial else [],
+    )
 
 
 def _acl_of(form: Form) -> Acl:

@@ -19,6 +19,7 @@ from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_SI
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.topics.retention import Retention, topic_retention
 from millstream.broker.metadata import NO_LEADER, TopicImage
+from millstream.protocol.config_numbers import ConfigSource
 
 TOPICS_MAX = 200
 PARTITIONS_MAX = 1_000
@@ -110,12 +111,13 @@ class TopicDetails:
 
     It has the first `PARTITIONS_MAX` partitions, and no settings if the visitor may not see them. `permissions` say who
     may read and write the topic. They are None without an authorizer, or if the visitor may not see them. `copying` is
-    set if this node copies the messages of another topic to this one."""
+    set if this node copies the messages of another topic to this one. `partition_notes` say what is not known."""
 
     summary: TopicRow
     partitions: list[PartitionView]
     settings: list[SettingView]
     permissions: list[str] | None
+    partition_notes: list[str]
     copying: DuplicateProgress | None = None
 
 
@@ -127,7 +129,7 @@ async def topic_list(visitor: Visitor, query: TopicQuery, reader: LogReader, sli
         topics = await slices.run(_largest(topics, await reader.read_for_order(topics), query))
     logs = await reader.read_with_rates(topics)
     rows = await slices.run(_topic_rows(visitor, topics, logs, query))
-    return TopicList(rows, found, logs.notes)
+    return TopicList(rows, found, [*visitor.view.doubts(), *logs.notes])
 
 
 def _matching_topics(visitor: Visitor, query: TopicQuery) -> Steps[tuple[list[TopicImage], int]]:
@@ -235,9 +237,9 @@ def _topic_details(visitor: Visitor, topic: TopicImage, logs: PartitionLogs) -> 
     settings: list[SettingView] = []
     found = visitor.view.topic_settings(topic.name)
     for setting, default in [] if found is None else found.with_defaults():
-        settings.append(SettingView(setting.name, setting.value, default.value, setting.value != default.value))
+        settings.append(SettingView(setting.name, setting.value, default.value, setting.source is ConfigSource.TOPIC))
         yield
-    return TopicDetails(summary, partitions, settings, permissions)
+    return TopicDetails(summary, partitions, settings, permissions, [*visitor.view.doubts(), *logs.notes])
 
 
 def _topic_row(

@@ -13,16 +13,28 @@ import msgspec
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.moves import Move, moves_to
 from millstream.broker.client.partition_plans import Plan
+from millstream.broker.config import MIN_ISR
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.extensions.console.cluster.move_limits import MoveLimits, moving_partitions, present_limit
+from millstream.broker.extensions.console.cluster.move_limits import (
+    MoveLimits,
+    moving_partitions,
+    present_limit,
+    throttles_of,
+)
+from millstream.broker.extensions.console.cluster.move_progress import MoveProgress, RunningMove
+from millstream.broker.extensions.console.confirmation import Effect, Unchanged, confirm, is_from_page, preview_page
 from millstream.broker.extensions.console.gateway.partition_logs import LogReader
 from millstream.broker.extensions.console.gateway.visitor import Visitor, refusal
 from millstream.broker.extensions.console.parameters import is_checked, whole_number
-from millstream.broker.extensions.console.rendering.html import Html, address, element
+from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
     REFRESH_S,
+    UNKNOWN,
+    at_least,
     button,
+    duration,
+    form,
     hidden_fields,
     labelled,
     number_field,
@@ -33,10 +45,11 @@ from millstream.broker.extensions.console.rendering.layout import (
     text_field,
 )
 from millstream.broker.extensions.console.topics.topic_actions import INT16_MAX, INT32_MAX, TIMEOUT_MS
-from millstream.broker.metadata import MetadataImage
+from millstream.broker.metadata import MetadataImage, name_some
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from millstream.broker.text import count_text
+from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.replicas import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
@@ -59,7 +72,7 @@ class RunningMoves:
     `found` counts them, and `moving` has the first `MOVES_MAX`. `throttle` is the most bytes per second that each node
     copies."""
 
-    moving: list[Move]
+    moving: list[RunningMove]
     found: int
     nodes: list[int]
     throttle: int | None
@@ -74,10 +87,11 @@ class MovePlan:
     notes: list[str] = field(default_factory=list)
 
 
-async def running_moves(visitor: Visitor, slices: Slices) -> RunningMoves:
+async def running_moves(visitor: Visitor, progress: MoveProgress, slices: Slices) -> RunningMoves:
     image = visitor.view.whole(DESCRIBE_CLUSTER)
     moving = await slices.run(moving_partitions(image))
-    return RunningMoves(moving[:MOVES_MAX], len(moving), visitor.view.active_nodes(), present_limit(image))
+    shown = await progress.measure(visitor, image, moving[:MOVES_MAX])
+    return RunningMoves(shown, len(moving), visitor.view.active_nodes(), present_limit(image, shown))
 
 
 async def plan_moves(visitor: Visitor, parameters: Mapping[str, str], reader: LogReader, slices: Slices) -> MovePlan:
@@ -162,8 +176,10 @@ async def move_partitions(visitor: Visitor, form: Mapping[str, str], limits: Mov
     request = AlterPartitionReassignmentsRequest(
         topics=topics, timeout_ms=TIMEOUT_MS, allow_replication_factor_change=not is_checked(form, "keep_number")
     )
+    moves = _new_moves(visitor.view.whole(ALTER_CLUSTER), wanted)
+    if is_from_page(form) and moves:
+        confirm(form, move_effect(visitor, MovePlan(moves, len(moves))))
     if throttle:
-        moves = _new_moves(visitor.view.whole(ALTER_CLUSTER), wanted)
         try:
             # Set the limit before the moves start, so that no node copies faster at first.
             await limits.set(visitor, moves, throttle)
@@ -197,10 +213,18 @@ def _new_moves(image: MetadataImage, wanted: Mapping[str, Mapping[int, list[int]
 async def change_limit(visitor: Visitor, form: Mapping[str, str], limits: MoveLimits, slices: Slices) -> None:
     """Change the limit of the running moves to the field `throttle`. Empty means no limit. Raises HttpError."""
     throttle = whole_number(form, "throttle")
+    image = visitor.view.whole(ALTER_CLUSTER)
+    moving = await slices.run(moving_partitions(image))
+    if is_from_page(form) and throttle == present_limit(image, moving):
+        raise Unchanged("the moves have this speed already")
     if not throttle:
-        await limits.remove(visitor)
+        settings = await slices.run(throttles_of(image, moving))
+        topics = sorted({name for kind, name, _ in settings if kind is ResourceType.TOPIC})
+        if is_from_page(form) and topics and not moving:
+            losses = [f"These topics lose their lists of throttled replicas, also their own: {name_some(topics)}."]
+            confirm(form, Effect(title="Remove the limit", button="Remove", losses=losses))
+        await limits.remove(visitor, settings)
         return
-    moving = await slices.run(moving_partitions(visitor.view.whole(ALTER_CLUSTER)))
     if not moving:
         raise HttpError(HTTPStatus.CONFLICT, "no partition is moving, so there is nothing to limit")
     try:
@@ -216,12 +240,16 @@ def moves_page(view: RunningMoves, *, can_change: bool) -> Html:
             each.partition,
             _names(each.before),
             _names(each.after),
+            UNKNOWN if each.bytes is None else f"{size(each.copied_bytes)} of {size(each.bytes)}",
+            join(element("span", "stalled", class_="state bad"), f" {each.stalled}")
+            if each.stalled
+            else duration(each.seconds_left),
             button("Cancel", "/moves", replicas=_json([each], is_cancelled=True)) if can_change else None,
         )
         for each in view.moving
     ]
     if rows:
-        content = table(("Topic", "#Partition", "From nodes", "To nodes", ""), rows)
+        content = table(("Topic", "#Partition", "From nodes", "To nodes", "#Copied", "Time left", ""), rows)
     else:
         content = element("p", "No partition is moving.", class_="empty")
     rest = f"The first {len(rows)} of {view.found:,} partitions." if view.found > len(rows) else None
@@ -259,17 +287,12 @@ def moves_page(view: RunningMoves, *, can_change: bool) -> Html:
 def _limit_form(view: RunningMoves) -> Html | None:
     """The form that changes the speed limit, or removes one that former moves have left."""
     if view.moving:
-        return element(
-            "form",
-            _speed_field(view.throttle),
-            element("button", "Set"),
-            method="post",
-            action="/moves/limit",
-            class_="bar",
+        return form(
+            "/moves/limit", _speed_field(view.throttle), button="Set", present={"throttle": str(view.throttle or "")}
         )
     if view.throttle is None:
         return None
-    text = f"Replicas that catch up are still limited to {size(view.throttle)} per second, as for earlier moves."
+    text = f"Replicas that catch up can be limited to {size(view.throttle)} per second, although nothing moves."
     return element("div", element("p", text), button("Remove the limit", "/moves/limit"), class_="empty")
 
 
@@ -297,43 +320,54 @@ def move_form(topic: str, replicas: int) -> Html:
     )
 
 
-def plan_page(plan: MovePlan) -> Html:
+def plan_page(plan: MovePlan, effect: Effect) -> Html:
+    moves = plan.moves
+    keeps_number = all(len(each.before) == len(each.after) for each in moves)
+    fields = {"replicas": _json(moves), **({"keep_number": "true"} if keeps_number else {})}
+    speed = _speed_field(None) if any(each.added for each in moves) else None
+    return preview_page(effect, "/moves" if moves else None, fields, "/moves", speed)
+
+
+def move_effect(visitor: Visitor, plan: MovePlan) -> Effect:
     moves = plan.moves
     known = [each.bytes for each in moves if each.bytes is not None]
-    copied = size(sum(known)) if any(known) else "Nothing"
-    if len(known) < len(moves):
-        copied = f"At least {size(sum(known))}"
-    keeps_number = all(len(each.before) == len(each.after) for each in moves)
-    rest = None
+    copied = at_least(sum(known), is_complete=len(known) == len(moves), text=size)
+    counts = [f"Copied between nodes: {copied}." if moves else "Nothing has to move: the replicas are there already."]
     if plan.total > len(moves):
-        rest = f"These are the first {len(moves)} of {plan.total:,} moves. Make another plan when they are complete."
-    content = (
-        (
-            element("p", f"{copied} is copied between nodes."),
-            element("p", rest, class_="quiet") if rest else None,
-            element(
-                "form",
-                *hidden_fields({"replicas": _json(moves), **({"keep_number": "true"} if keeps_number else {})}),
-                _speed_field(None) if any(each.added for each in moves) else None,
-                element("button", f"Change {count_text(len(moves), 'partition')}"),
-                element("a", "Cancel", href="/moves", class_="button"),
-                method="post",
-                action="/moves",
-                class_="bar",
-            ),
-            table(("Topic", "#Partition", "On nodes now", "Then", "#Copied"), map(_planned_row, moves)),
+        counts.append(
+            f"These are the first {len(moves)} of {plan.total:,} moves. Make another plan when they are complete."
         )
+    shrinking: dict[str, list[Move]] = {}
+    for each in moves[:MOVES_MAX]:
+        if len(each.after) < len(each.before):
+            shrinking.setdefault(each.topic, []).append(each)
+    return Effect(
+        title="New moves",
+        button=f"Change {count_text(len(moves), 'partition')}",
+        losses=[_replica_loss(visitor, topic, shrinking[topic]) for topic in sorted(shrinking)],
+        basis=sorted((each.topic, each.partition, each.before, each.after) for each in moves),
+        counts=counts,
+        notes=plan.notes,
+        details=table(("Topic", "#Partition", "On nodes now", "Then", "#Copied"), map(_planned_row, moves[:MOVES_MAX]))
         if moves
-        else (element("p", "Nothing has to move: the replicas are there already.", class_="empty"),)
+        else None,
     )
-    return page(
-        "New moves",
-        element("p", element("a", "Moving partitions", href="/moves"), class_="path"),
-        element("h1", "New moves"),
-        *[element("p", note, class_="problem") for note in plan.notes],
-        *content,
-        section="",
+
+
+def _replica_loss(visitor: Visitor, topic: str, moves: Sequence[Move]) -> str:
+    lost, left = sum(len(each.before) - len(each.after) for each in moves), min(len(each.after) for each in moves)
+    partitions = count_text(len(moves), "partition")
+    loss = f"{topic} loses {count_text(lost, 'replica')} in {partitions}, and keeps {left} of each."
+    if left == 1:
+        loss += " If that disk fails, the messages are lost."
+    settings = visitor.view.topic_settings(topic)
+    minimum = (
+        next(int(each.value or 1) for each, _ in settings.with_defaults() if each.name == MIN_ISR) if settings else 1
     )
+    if minimum >= max(2, left):
+        result = "is acknowledged with fewer copies" if left < minimum else "is refused while one node is away"
+        loss += f" Its {MIN_ISR} is {minimum}, so a message with acks=all {result}."
+    return loss
 
 
 def _planned_row(move: Move) -> Sequence[object]:

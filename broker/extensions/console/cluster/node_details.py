@@ -2,36 +2,39 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
 from heapq import heapify, heappop
-from http import HTTPStatus
 
 from millstream.broker.client.configs import SOURCES, is_set
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.console.cluster.cluster_views import SettingView
+from millstream.broker.extensions.console.cluster.node_settings import ALL_NODES, THIS_NODE
 from millstream.broker.extensions.console.gateway.nodes import DESCRIBE_LOG_DIRS_VERSION, ask_nodes
 from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_NODE_SETTINGS
-from millstream.broker.extensions.console.gateway.totals import NodeView, with_disk
+from millstream.broker.extensions.console.gateway.totals import NOT_REACHABLE, NodeView, with_disk
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
     UNKNOWN,
-    action,
+    button,
     fact_list,
     labelled,
     number,
     page,
+    problems,
     select,
     setting_texts,
     size,
     table,
-    text_field,
 )
-from millstream.broker.extensions.console.topics.settings import change_setting, settings_section
+from millstream.broker.extensions.console.topics.settings import (
+    DEFAULT_BUTTON,
+    setting_form,
+    settings_section,
+)
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection
-from millstream.broker.network.http import HttpError
 from millstream.broker.platform.data_directory import disk_space
 from millstream.broker.security import DESCRIBE_CLUSTER, DESCRIBE_TOPIC
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
@@ -46,8 +49,9 @@ DESCRIBE_CONFIGS_VERSION = 4
 PARTITIONS_SHOWN = 50
 # A replica as (negated size in bytes, topic, partition). The negation puts the largest replica first in a heap.
 _Stored = tuple[int, str, int]
-# The values of the form field `for`: whether a setting is changed for one node or for all nodes.
-THIS_NODE, ALL_NODES = "node", "all"
+# The value of the form field `for` that removes a setting, by the source of the setting.
+_SET_FOR = {SOURCES[ConfigSource.DYNAMIC_BROKER]: THIS_NODE, SOURCES[ConfigSource.DYNAMIC_DEFAULT_BROKER]: ALL_NODES}
+HIDDEN = "(hidden)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,10 +121,10 @@ async def node_details(visitor: Visitor, node: NodeView, slices: Slices) -> Node
             )
             view.settings = _settings(described)
 
-    if node.state == "not reachable":
+    if node.state == NOT_REACHABLE:
         view.notes.append("This node is not reachable.")
-    else:
-        await ask_nodes([node.node_id], visitor.connect, ask, "The details", view.notes)
+    elif not await ask_nodes([node.node_id], visitor.connect, ask, "The details", view.notes):
+        view.node = replace(view.node, state=NOT_REACHABLE)
     return view
 
 
@@ -172,7 +176,7 @@ def _settings(response: DescribeConfigsResponse) -> list[NodeSetting]:
         settings.append(
             NodeSetting(
                 name=each.name,
-                value="(hidden)" if each.is_sensitive else each.value,
+                value=HIDDEN if each.is_sensitive else each.value,
                 default=default,
                 is_changed=is_set(each),
                 source=SOURCES.get(each.config_source, UNKNOWN),
@@ -181,14 +185,6 @@ def _settings(response: DescribeConfigsResponse) -> list[NodeSetting]:
             )
         )
     return settings
-
-
-async def change_node_setting(visitor: Visitor, node_id: str, form: Mapping[str, str]) -> None:
-    """Change a broker setting. Without a value, the default applies again. The field `for` is `node` or `all`."""
-    target = form.get("for") or THIS_NODE
-    if target not in (THIS_NODE, ALL_NODES):
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"for must be {THIS_NODE} or {ALL_NODES}")
-    await change_setting(visitor, ResourceType.BROKER, node_id if target == THIS_NODE else "", form)
 
 
 def node_page(view: NodeDetails, *, can_change: bool) -> Html:
@@ -201,7 +197,7 @@ def node_page(view: NodeDetails, *, can_change: bool) -> Html:
         f"Node {node.node_id}",
         element("p", element("a", "Overview", href="/"), class_="path"),
         element("h1", f"Node {node.node_id}"),
-        *[element("p", note, class_="problem") for note in view.notes],
+        problems(view.notes),
         fact_list(
             ("State", element("span", node.state, class_="state good" if node.state == "active" else "state bad")),
             ("Disk used", used or UNKNOWN),
@@ -240,32 +236,25 @@ def node_page(view: NodeDetails, *, can_change: bool) -> Html:
 
 
 def _settings_section(view: NodeDetails, *, can_change: bool) -> Html:
+    settings, target = view.settings, address("nodes", str(view.node.node_id), "settings")
+
     def row(setting: NodeSetting) -> Sequence[object]:
-        name = element("code", setting.name)
+        name, removal = element("code", setting.name), None
         if setting.documentation:
             name = element(
                 "details", element("summary", name), element("p", setting.documentation, class_="quiet"), class_="more"
             )
-        return (
-            name,
-            *setting_texts(setting.name, setting.value, setting.default),
-            setting.source,
-        )
+        if can_change and setting.is_changed and setting.source in _SET_FOR:
+            removal = button(DEFAULT_BUTTON, target, name=setting.name, **{"for": _SET_FOR[setting.source]})
+        return name, *setting_texts(setting.name, setting.value, setting.default), join(setting.source, removal)
 
-    settings = view.settings
     if not settings:
         return element("section", element("h2", "Settings"), element("p", "They are not known.", class_="empty"))
-    columns = ("Setting", "Value", "Default", "Source")
-    names = [setting.name for setting in settings if not setting.read_only]
-    change = None
-    if can_change:
-        change = action(
-            "Change a setting",
-            address("nodes", str(view.node.node_id), "settings"),
-            element("p", "These apply at once. All others need a change of the file and a restart.", class_="quiet"),
-            labelled("Setting", select("name", [(name, name) for name in names], "")),
-            labelled("Value", text_field("value", placeholder="empty: the default")),
-            labelled("For", select("for", [(THIS_NODE, "This node"), (ALL_NODES, "All nodes")], "")),
-            button="Change",
-        )
-    return settings_section(settings, columns, row, change)
+    change = setting_form(
+        target,
+        {each.name: "" if each.value in (None, HIDDEN) else str(each.value) for each in settings if not each.read_only},
+        labelled("For", select("for", [(THIS_NODE, "This node"), (ALL_NODES, "All nodes")], "")),
+        element("p", "These apply at once. All others need a change of the file and a restart.", class_="quiet"),
+        others={"for": THIS_NODE},
+    )
+    return settings_section(settings, ("Setting", "Value", "Default", "Source"), row, change if can_change else None)

@@ -11,27 +11,31 @@ from millstream.broker.extensions.console.groups.group_views import HighestLags
 from millstream.broker.extensions.console.rendering.charts import chart
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
+    OFFSETS_MEANING,
     REFRESH_S,
+    at_least,
     fact_list,
     no_topics,
     number,
     page,
     size,
     table,
+    with_code,
 )
 
 
 def overview_page(view: Overview, traffic: Sequence[Traffic], lags: HighestLags) -> Html:
+    attention, is_complete = None, not view.unread_partitions
     if view.problems:
         attention = _problems(view)
-    else:
+    elif is_complete and all(node.state == "active" for node in view.nodes):
         attention = element("p", "All nodes are active, and all partitions are in sync.", class_="fine")
     # The partition count includes internal topics, but the topic count does not. This note explains the difference.
     internal = element("small", f"{view.internal_partitions:,} internal") if view.internal_partitions else None
     totals = fact_list(
         ("Topics", element("a", number(view.topics), href="/topics")),
-        ("Records", number(view.records)),
-        ("Size", size(view.size_bytes)),
+        ("Offsets", join(at_least(view.records, is_complete=is_complete), OFFSETS_MEANING)),
+        ("Size", at_least(view.size_bytes, is_complete=is_complete, text=size)),
         ("Partitions", join(number(view.partitions), internal)),
     )
     first = None
@@ -72,11 +76,11 @@ def overview_page(view: Overview, traffic: Sequence[Traffic], lags: HighestLags)
 
 def _problems(view: Overview) -> Html:
     """The causes in red, and below them what follows from unavailable nodes."""
-    causes = [element("li", problem) for problem in view.problems if problem not in view.results]
+    causes = [element("li", with_code(problem)) for problem in view.problems if problem not in view.results]
     results = element(
         "div",
         element("p", "Because of unavailable nodes:"),
-        element("ul", *[element("li", result) for result in view.results]),
+        element("ul", *[element("li", with_code(result)) for result in view.results]),
         class_="results",
     )
     return join(element("ul", *causes, class_="problem"), results if view.results else None)

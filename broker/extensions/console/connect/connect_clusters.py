@@ -14,11 +14,13 @@ from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote
 
-from millstream.broker.extensions.console.confirmation import require_name
+from millstream.broker.extensions.console.confirmation import Effect, Unchanged, confirm, is_from_page, require_name
 from millstream.broker.extensions.console.connect.connect_worker import HIDDEN, T, Worker, WorkerError, masked
 from millstream.broker.extensions.console.connect.connector_secrets import Declared, PluginSecrets, Secrets
-from millstream.broker.extensions.console.connect.connector_settings import read_settings
+from millstream.broker.extensions.console.connect.connector_settings import Settings, read_settings
+from millstream.broker.metadata import name_some
 from millstream.broker.network.http import HttpError
+from millstream.broker.text import count_text
 
 TIMEOUT_S = 3.0
 # The timeout of requests that change a connector. It is longer, because Connect answers a restart only after the tasks
@@ -39,6 +41,7 @@ ACTIONS = {
     "stop": ("PUT", "stop"),
     "forget": ("DELETE", "offsets"),
 }
+_STATE_AFTER = {"pause": "PAUSED", "resume": "RUNNING", "stop": "STOPPED"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +63,7 @@ class ConnectorView:
     worker: str
     trace: str
     tasks: list[TaskView]
-    settings: dict[str, str]
+    settings: Settings
     secrets_note: str
 
     @property
@@ -187,7 +190,7 @@ class ConnectClusters:
         """Create a connector from a form. The fields are `name` and `settings`. Returns the name."""
         settings = _with_secrets(read_settings(form.get("settings", "")), {})
         # Strip the name as Connect does, so that the returned name is the one that the connector gets.
-        name = form.get("name", "").strip() or settings.get("name", "").strip()
+        name = form.get("name", "").strip() or (settings.get("name") or "").strip()
         _check_new_name(name)
         await self._send(cluster, "POST", "/connectors", {"name": name, "config": {**settings, "name": name}})
         return name
@@ -200,6 +203,8 @@ class ConnectClusters:
         field `settings`. `forget` and `delete` cannot be undone, so they need the connector's name in `confirm`."""
         action, task = form.get("action", ""), form.get("task", "")
         path = _path(name)
+        if is_from_page(form):
+            confirm(form, await self._effect(await self.find(cluster, name), form))
         if action in ("forget", "delete"):
             require_name(form, name)
         if action in ACTIONS:
@@ -221,6 +226,33 @@ class ConnectClusters:
             await self._send(cluster, "POST", f"{path}/tasks/{task}/restart")
         else:
             raise HttpError(HTTPStatus.BAD_REQUEST, "task must be the number of a task, such as 0")
+
+    async def _effect(self, connector: ConnectorView, form: Mapping[str, str]) -> Effect | None:
+        action, name = form.get("action", ""), connector.name
+        if connector.state == _STATE_AFTER.get(action):
+            raise Unchanged(f"{name} is {connector.state.lower()} already")
+        if action == "settings":
+            typed = read_settings(form.get("settings", ""))
+            if removed := [each for each in connector.settings if each not in (*typed, "name")]:
+                losses = [f"These settings are removed: {name_some(removed)}."]
+                return Effect(title=f"Change the settings of {name}", button="Change", losses=losses, basis=removed)
+        elif action == "delete":
+            settings = count_text(len(connector.settings), "setting")
+            losses = [f"The connector stops, and loses its {settings} with their passwords. Its offsets stay."]
+            return Effect(title=f"Delete the connector {name}", button="Delete", losses=losses, name=name)
+        elif action == "forget" and connector.state == "STOPPED":
+            worker = self._worker(connector.cluster)
+            try:
+                offsets = (await worker.read(f"{_path(name)}/offsets", dict, TIMEOUT_S)).get("offsets") or []
+            except WorkerError as error:
+                raise _refused(worker, error) from None
+            loss = f"It loses its offsets in {count_text(len(offsets), 'partition')}, and begins like a new connector."
+            return Effect(
+                title=f"Begin {name} again", button="Forget the offsets", losses=[loss], basis=offsets, name=name
+            )
+        elif action == "forget":
+            raise HttpError(HTTPStatus.CONFLICT, f"stop {name} first, and resume it afterwards")
+        return None
 
     async def _send(
         self,
@@ -297,16 +329,16 @@ def _tasks(tasks: Sequence[Mapping[str, Any]], secrets: Secrets) -> Iterable[Tas
         yield TaskView(int(task["id"]), str(task.get("state")), str(task.get("worker_id") or ""), trace)
 
 
-def _with_secrets(typed: Mapping[str, str], present: Mapping[str, Any]) -> dict[str, str]:
+def _with_secrets(typed: Settings, present: Mapping[str, Any]) -> Settings:
     """The `typed` settings, with the secrets that the page had masked restored from the `present` settings.
 
     Raises HttpError if a value was edited, but still contains the mask."""
-    settings = {}
+    settings: Settings = {}
     for name, value in typed.items():
         known = present.get(name)
         if known is not None and value in (HIDDEN, masked(str(known))):
             settings[name] = str(known)
-        elif HIDDEN in value:
+        elif HIDDEN in (value or ""):
             reason = f"type the whole value of {name}, with its password. The page shows {HIDDEN} instead of it"
             raise HttpError(HTTPStatus.BAD_REQUEST, reason)
         else:

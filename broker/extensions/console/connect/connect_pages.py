@@ -14,17 +14,17 @@ from millstream.broker.extensions.console.connect.connect_clusters import (
 from millstream.broker.extensions.console.connect.connector_settings import settings_text
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import (
+    NONE,
     REFRESH_S,
-    UNKNOWN,
     action,
     button,
-    confirmation,
     deletion,
     fact_list,
     form,
     hidden_fields,
     labelled,
     page,
+    problems,
     select,
     table,
     text_field,
@@ -62,7 +62,7 @@ def connect_page(view: ConnectView, *, can_change: bool) -> Html:
         )
     content = element(
         "div",
-        *[element("p", note, class_="problem") for note in view.notes],
+        problems(view.notes),
         results,
         rest,
         id="live",
@@ -86,7 +86,7 @@ def _row(each: ConnectorView, *, has_cluster: bool) -> Sequence[object]:
         _state("FAILED" if each.failed else each.state),
         f"{running} of {len(each.tasks)} running",
         each.kind,
-        _short(each.settings.get("connector.class", "")),
+        _short(each.settings.get("connector.class") or ""),
         *((each.cluster,) if has_cluster else ()),
     )
 
@@ -110,7 +110,7 @@ def connector_page(view: ConnectorView, *, can_change: bool) -> Html:
         element(
             "div",
             element("div", *_controls(view, path), class_="bar") if can_change else None,
-            fact_list(("State", _state(view.state)), ("Type", view.kind), ("Worker", view.worker or UNKNOWN)),
+            fact_list(("State", _state(view.state)), ("Type", view.kind), ("Worker", view.worker or NONE)),
             _trace(view.trace),
             element("h2", "Tasks"),
             table(("Task", "State", "Worker", "Error", ""), map(task_row, view.tasks))
@@ -121,10 +121,14 @@ def connector_page(view: ConnectorView, *, can_change: bool) -> Html:
         ),
         element("h2", "Settings"),
         element("p", view.secrets_note, class_="quiet"),
-        table(("Setting", "Value"), [(element("code", name), value) for name, value in view.settings.items()]),
+        table(("Setting", "Value"), map(_setting_row, view.settings, view.settings.values())),
         *(_changes(view, path) if can_change else ()),
         section="connect",
     )
+
+
+def _setting_row(name: str, value: str | None) -> Sequence[object]:
+    return element("code", name), element("span", "null", class_="null") if value is None else value
 
 
 def _controls(view: ConnectorView, path: str) -> Iterable[Html]:
@@ -146,21 +150,10 @@ def _changes(view: ConnectorView, path: str) -> Iterable[Html]:
         *hidden_fields({"action": "settings"}),
         labelled("Settings, one in each line", _settings_field(text)),
         button="Change",
+        present={"action": "settings", "settings": text},
     )
-    yield action(
-        "Begin again",
-        path,
-        element(
-            "p",
-            "The connector forgets how far it has read. Stop it first, and resume it afterwards.",
-            class_="quiet",
-        ),
-        *hidden_fields({"action": "forget"}),
-        confirmation(view.name),
-        button="Forget the offsets",
-        is_dangerous=True,
-    )
-    yield deletion(f"Delete {view.name}", path, view.name, action="delete")
+    yield deletion("Forget the offsets, and begin again", path, action="forget")
+    yield deletion(f"Delete {view.name}", path, action="delete")
 
 
 def _settings_field(text: str) -> Html:
@@ -211,7 +204,7 @@ def creation_page(view: NewConnector) -> Html:
 
 
 def _known_row(each: KnownSetting) -> Sequence[object]:
-    default = "required" if each.is_required else UNKNOWN if each.default is None else each.default or "(empty)"
+    default = "required" if each.is_required else NONE if each.default is None else each.default or "(empty)"
     return element("code", each.name), default, each.documentation
 
 

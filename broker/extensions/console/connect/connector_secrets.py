@@ -105,9 +105,9 @@ class Secrets:
         values = {name: text for name, text in texts.items() if name in names and not _PLACEHOLDER.fullmatch(text)}
         return cls(values, " ".join(dict.fromkeys(notes)) or "Passwords and keys are hidden.")
 
-    def shown(self, name: str, value: object) -> str:
+    def shown(self, name: str, value: object) -> str | None:
         """The value of a setting as pages show it."""
-        return HIDDEN if name in self.values else masked("" if value is None else str(value))
+        return HIDDEN if name in self.values else None if value is None else masked(str(value))
 
     def hidden_in(self, message: str) -> str:
         """An error message of Kafka Connect, without the secrets that it quotes."""

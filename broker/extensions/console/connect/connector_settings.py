@@ -11,12 +11,15 @@ from millstream.broker.network.http import HttpError
 
 _WITHOUT_SPACES = ("connector.class", "name")
 
+# For Kafka Connect, null is another value than an empty text, and than a missing setting.
+Settings = dict[str, str | None]
 
-def read_settings(text: str) -> dict[str, str]:
+
+def read_settings(text: str) -> Settings:
     """Settings in lines or JSON. Also JSON with a `name` and a `config`, as many manuals have it. Raises HttpError."""
     if text.lstrip().startswith("{"):
         return _from_json(text)
-    settings = {}
+    settings: Settings = {}
     for line in map(str.lstrip, re.split(r"\r\n?|\n", text)):
         if not line or line.startswith("#"):
             continue
@@ -31,7 +34,7 @@ def read_settings(text: str) -> dict[str, str]:
     return settings
 
 
-def _from_json(text: str) -> dict[str, str]:
+def _from_json(text: str) -> Settings:
     try:
         found = json.loads(text)
     except ValueError as error:
@@ -39,12 +42,11 @@ def _from_json(text: str) -> dict[str, str]:
     config = found.get("config")
     if isinstance(config, dict):
         found = {**config, "name": found.get("name") or config.get("name") or ""}
-    settings = {}
+    settings: Settings = {}
     for name, value in found.items():
         if isinstance(value, dict | list):
             raise _refusal(f'the value of {name} must be text, such as "orders,payments"')
-        if value is not None:
-            settings[name] = value if isinstance(value, str) else json.dumps(value)
+        settings[name] = value if value is None or isinstance(value, str) else json.dumps(value)
     return settings
 
 
@@ -52,8 +54,8 @@ def _refusal(reason: str) -> HttpError:
     return HttpError(HTTPStatus.BAD_REQUEST, reason)
 
 
-def settings_text(settings: Mapping[str, str]) -> str:
+def settings_text(settings: Mapping[str, str | None]) -> str:
     """The settings as text that `read_settings` can read: lines, or JSON if a value cannot be written in a line."""
-    if any(value != value.strip() or len(value.splitlines()) > 1 for value in settings.values()):
+    if any(value is None or value != value.strip() or len(value.splitlines()) > 1 for value in settings.values()):
         return json.dumps(settings, indent=2, ensure_ascii=False)
     return "\n".join([f"{name}={value}" for name, value in settings.items()])

@@ -31,7 +31,7 @@ class Gateway:
         connect = connect_to_any(services)
         self.logs = LogReader(services, connect, self.slices)
         self.lags = LagReader(services, connect, self.slices)
-        self.totals = Totals(services, self.logs, self.slices)
+        self.totals = Totals(services, connect, self.logs, self.slices)
         self.traffic = TrafficHistory(services, sources.appended, sources.meter.commits)
         self._schemas = SchemaCache(sources.ask_registry, REGISTRY_TIMEOUT_S, self.memory.share(CACHE_BYTES_MAX, 1 / 4))
         self._throttles = Throttles(services)

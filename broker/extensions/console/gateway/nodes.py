@@ -9,7 +9,7 @@ from typing import TypeVar
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS, Connect
 from millstream.broker.network import PeerConnection, PeerUnreachable
-from millstream.broker.security import DESCRIBE_CLUSTER
+from millstream.protocol import ErrorCode
 from millstream.protocol.messages.replicas import DescribeLogDirsRequest, DescribeLogDirsResponse
 
 T = TypeVar("T")
@@ -46,10 +46,28 @@ async def ask_nodes(
     return [found for results in await asyncio.gather(*map(ask_one, node_ids)) for found in results]
 
 
-async def disks(visitor: Visitor) -> dict[int, tuple[int, int]]:
+async def ask_coordinators(
+    visitor: Visitor,
+    internal_topic: str,
+    ask: Callable[[int, PeerConnection], Awaitable[T]],
+    what: str,
+    notes: list[str],
+    timeout_s: float = TIMEOUT_S,
+) -> list[T]:
+    """Like `ask_nodes`, for all groups or transactions, which are stored in `internal_topic`."""
+    if visitor.view.lacks_coordinators(internal_topic):
+        notes.append(f"{what} of unavailable nodes are missing: a partition of {internal_topic} has no leader.")
+    return await ask_nodes(visitor.view.active_nodes(), visitor.connect, ask, what, notes, timeout_s)
+
+
+def require_listed(error_code: int) -> None:
+    """Raises PeerUnreachable if a coordinator's list is incomplete, so that `ask_nodes` adds a note."""
+    if error_code:
+        raise PeerUnreachable(ErrorCode(error_code).name.lower().replace("_", " "))
+
+
+async def disks(node_ids: Iterable[int], connect: Connect) -> dict[int, tuple[int, int]]:
     """The total and the usable bytes of each node's disk. Nodes that do not answer are missing."""
-    if not visitor.may(DESCRIBE_CLUSTER):
-        return {}
 
     async def ask(node_id: int, peer: PeerConnection) -> tuple[int, tuple[int, int]]:
         request = DescribeLogDirsRequest(topics=[])
@@ -58,5 +76,5 @@ async def disks(visitor: Visitor) -> dict[int, tuple[int, int]]:
         )
         return node_id, (response.results[0].total_bytes, response.results[0].usable_bytes)
 
-    # The notes about nodes that do not answer are dropped, because other parts of the page name these nodes.
-    return dict(await ask_nodes(visitor.view.active_nodes(), visitor.connect, ask, "The disk", []))
+    # The notes about nodes that do not answer are dropped, because the list of nodes shows them.
+    return dict(await ask_nodes(node_ids, connect, ask, "The disk", []))

@@ -144,7 +144,7 @@ def _measure_rates(topics: Sequence[TopicImage], logs: PartitionLogs, rates: Wri
 async def _ask_leader(peer: PeerConnection, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, PartitionLog]:
     starts = await list_offsets(peer, partitions, EARLIEST)
     ends = await list_offsets(peer, partitions, LATEST)
-    sizes = await _sizes(peer, partitions)
+    sizes = await replica_sizes(peer, partitions)
     return {
         key: PartitionLog(starts[key], ends[key], sizes[key])
         for key in partitions
@@ -152,7 +152,7 @@ async def _ask_leader(peer: PeerConnection, partitions: Sequence[TopicPartition]
     }
 
 
-async def _sizes(peer: PeerConnection, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, int]:
+async def replica_sizes(peer: PeerConnection, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, int]:
     found = {}
     for start in range(0, len(partitions), PARTITIONS_PER_REQUEST):
         topics: dict[str, DescribableLogDirTopic] = {}

@@ -30,7 +30,7 @@ from millstream.broker.security import (
 )
 from millstream.protocol import ApiKey, KafkaError, Request, Response
 from millstream.protocol.config_numbers import ResourceType
-from millstream.protocol.messages import committed_offsets, groups, share_groups, transaction_states
+from millstream.protocol.messages import committed_offsets, groups, share_groups, transaction_states, transactions
 from millstream.protocol.messages.configs import DescribeConfigsRequest
 from millstream.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest
 from millstream.protocol.messages.fetch import FetchRequest
@@ -101,10 +101,12 @@ def _named_in(request: Request) -> Named | None:
             return None
         case FetchRequest() | OffsetForLeaderEpochRequest():
             return {Resource.TOPIC: [each.topic for each in request.topics]}
-        case ListOffsetsRequest() | DeleteRecordsRequest():
+        case ListOffsetsRequest() | DeleteRecordsRequest() | transaction_states.DescribeProducersRequest():
             return {Resource.TOPIC: [each.name for each in request.topics]}
-        case DescribeLogDirsRequest():
+        case DescribeLogDirsRequest() | transactions.WriteTxnMarkersRequest():
             return {Resource.CLUSTER: [CLUSTER_NAME]}
+        case transactions.InitProducerIdRequest(transactional_id=str(name)):
+            return {Resource.TRANSACTIONAL_ID: [name]}
         case transaction_states.DescribeTransactionsRequest():
             return {Resource.TRANSACTIONAL_ID: request.transactional_ids}
         case transaction_states.ListTransactionsRequest() | groups.ListGroupsRequest():

@@ -10,8 +10,10 @@ from millstream.broker.config.node_settings import BETWEEN_PROCESSES
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.console.gateway.nodes import disks
 from millstream.broker.extensions.console.gateway.partition_logs import LogReader, PartitionLogs
+from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_SIZES
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.health.findings import Finding
 from millstream.broker.hosts import host_and_port
 from millstream.broker.metadata import NO_LEADER, BrokerRegistration
@@ -19,6 +21,7 @@ from millstream.broker.metadata import NO_LEADER, BrokerRegistration
 # With more topics than this, the overview does not measure write rates, because that would slow it down. It shows no
 # rates itself, and only measures them so that the list of topics has rates when it is first opened.
 RATES_MAX = 1_000
+NOT_REACHABLE = "not reachable"
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +44,8 @@ class Overview:
     """The numbers on the console's start page.
 
     `problems` are sentences. `results` repeats those that only follow from the unavailable nodes listed before them.
-    `topics` and `records` leave out internal topics, and the other numbers include them."""
+    `topics` and `records` leave out internal topics, and the other numbers include them. `records`
+    counts offsets. It and `size_bytes` lack the `unread_partitions`."""
 
     cluster_id: str
     node_id: int
@@ -53,13 +57,15 @@ class Overview:
     internal_partitions: int = 0
     records: int = 0
     size_bytes: int = 0
+    unread_partitions: int = 0
     offline_partitions: int = 0
     under_replicated_partitions: int = 0
 
 
 class Totals:
-    def __init__(self, services: Services, reader: LogReader, slices: Slices) -> None:
+    def __init__(self, services: Services, connect: Connect, reader: LogReader, slices: Slices) -> None:
         self._services = services
+        self._connect = connect
         self._reader = reader
         self._slices = slices
 
@@ -73,8 +79,18 @@ class Totals:
         # the list of topics next.
         read = self._reader.read_with_rates if len(topics) <= RATES_MAX else self._reader.read
         # Ask concurrently, so that a node that does not answer delays the page by only one timeout.
-        logs, found, sizes = await asyncio.gather(read(topics), visitor.findings(self._slices), disks(visitor))
-        nodes = [with_disk(node, *sizes.get(node.node_id, (None, None))) for node in await self.nodes()]
+        asked = visitor.view.active_nodes()
+        logs, found, sizes = await asyncio.gather(
+            read(topics), visitor.findings(self._slices), disks(asked, self._connect)
+        )
+        nodes = []
+        for node in await self.nodes():
+            if node.node_id in asked and node.node_id not in sizes:
+                # Without a controller, the metadata calls a node active for ever.
+                nodes.append(dataclasses.replace(node, state=NOT_REACHABLE))
+            else:
+                is_shown = node.node_id in sizes and visitor.may(DESCRIBE_SIZES)
+                nodes.append(with_disk(node, *sizes[node.node_id]) if is_shown else node)
         return await self._slices.run(_overview(self._services, logs, found, nodes))
 
 
@@ -109,6 +125,7 @@ def _overview(services: Services, logs: PartitionLogs, found: list[Finding], nod
             view.offline_partitions += assigned.leader == NO_LEADER
             view.under_replicated_partitions += len(assigned.isr) < len(assigned.replicas)
             log = logs.found.get((topic.name, assigned.partition))
+            view.unread_partitions += log is None
             if log is not None:
                 view.size_bytes += log.size_bytes
                 view.records += 0 if topic.internal else max(0, log.end_offset - log.start_offset)
@@ -126,5 +143,5 @@ def _address(broker: BrokerRegistration) -> str:
 
 def _state(broker: BrokerRegistration) -> str:
     if broker.fenced:
-        return "not reachable"
+        return NOT_REACHABLE
     return "handing over" if broker.in_controlled_shutdown else "active"

@@ -24,12 +24,12 @@ IDLE_S = 900.0
 class Traffic:
     """One sample of the write rates, measured since the sample before.
 
-    `time_s` is from a monotonic clock. `sync_ms` is the median duration of recent group commits to disk."""
+    `time_s` is from a monotonic clock. `sync_ms` is the median duration of recent group commits to disk, if any."""
 
     time_s: float
     records_per_second: float
     bytes_per_second: float
-    sync_ms: float
+    sync_ms: float | None
 
 
 class TrafficHistory:
@@ -69,7 +69,7 @@ class TrafficHistory:
                     time_s=measured_at,
                     records_per_second=max(0, records - former[0]) / seconds,
                     bytes_per_second=max(0, size_bytes - former[1]) / seconds,
-                    sync_ms=dict(self._commits.quantiles_ms()).get(0.5, 0.0),
+                    sync_ms=dict(self._commits.quantiles_ms()).get(0.5),
                 )
             )
 

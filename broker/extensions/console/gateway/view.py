@@ -8,16 +8,18 @@ from dataclasses import dataclass
 from millstream.broker.config import BrokerConfig, parse_super_users, topic_value
 from millstream.broker.config.definition import Value
 from millstream.broker.config.describe import DescribedConfig, describe_topic, with_default_min_isr
-from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.console.gateway.permissions import (
+    ALTER_CLUSTER_SETTINGS,
     DELETE_RECORDS,
     DESCRIBE_GROUP_SETTINGS,
     DESCRIBE_TOPIC_SETTINGS,
     Permissions,
 )
+from millstream.broker.extensions.http_logins import plain_users
 from millstream.broker.handler_support import Services
-from millstream.broker.metadata import BrokerRegistration, MetadataImage, TopicImage
+from millstream.broker.metadata import NO_LEADER, BrokerRegistration, MetadataImage, TopicImage
+from millstream.broker.metadata.node_settings import settings_of
 from millstream.broker.security import (
     ALTER_CLUSTER,
     DESCRIBE_CLUSTER,
@@ -76,6 +78,16 @@ class ClusterView:
         """The brokers that can answer."""
         return [node_id for node_id, broker in sorted(self.brokers.items()) if not broker.fenced]
 
+    def doubts(self) -> list[str]:
+        """Why the metadata may be out of date."""
+        reason = "This node knows no active controller, so the leaders and in-sync replicas may be out of date."
+        return [reason] if self._services.controller.leader_id is None else []
+
+    def lacks_coordinators(self, internal_topic: str) -> bool:
+        """Whether a partition of this topic has no leader, so that nobody knows its groups or transactions."""
+        topic = self._services.metadata.image.topic(internal_topic)
+        return topic is not None and any(each.leader == NO_LEADER for each in topic.partitions)
+
     def topics(self) -> Steps[list[TopicImage]]:
         topics = list(self._services.metadata.image.topics_by_name.values())
         return self._permissions.visible(topics, DESCRIBE_TOPIC, "name")
@@ -108,10 +120,9 @@ class ClusterView:
         assert isinstance(bytes_max, int)
         return bytes_max
 
-    def dead_letter_topic(self, group: str) -> str:
-        """The name of the group's dead letter topic. Empty if the group does not keep its failed jobs."""
+    def group_settings(self, group: str) -> Mapping[str, str]:
         self._permissions.require(DESCRIBE_GROUP_SETTINGS, group)
-        return self._services.metadata.image.resource_configs(ResourceType.GROUP, group).get(DEAD_LETTER_QUEUE, "")
+        return self._services.metadata.image.resource_configs(ResourceType.GROUP, group)
 
     def whole(self, permission: Permission) -> MetadataImage:
         """The unfiltered metadata, for a user who has `permission` on the cluster. Raises HttpError for other users.
@@ -121,9 +132,20 @@ class ClusterView:
         self._permissions.require(permission)
         return self._services.metadata.image
 
+    def node_settings(self, node_id: int) -> tuple[Mapping[str, str], Mapping[str, str], Mapping[str, str]]:
+        """The settings of a node by precedence: its dynamic ones, those for all nodes, and its static ones."""
+        self._permissions.require(ALTER_CLUSTER_SETTINGS)
+        image = self._services.metadata.image
+        published = settings_of(image, node_id)
+        return image.broker_configs(node_id), image.default_broker_configs(), published.values if published else {}
+
+    def password_users(self, deleted: str = "") -> set[str]:
+        """The users who can log in to the console, after the SCRAM user `deleted` is gone."""
+        stored = {user for _, user in self.whole(ALTER_CLUSTER).scram_credentials} - {deleted}
+        return stored.union(*plain_users(self._services.config))
+
     def new_authorizer(self) -> Authorizer:
         """An authorizer with the settings of this node and without ACLs, to try out a change."""
-        self._permissions.require(DESCRIBE_CLUSTER)
         config = self._services.config
         return Authorizer(
             AuditLog(self._services.clock),

@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 from millstream.broker.client.client import Client
 from millstream.broker.event_loop.slices import Slices
+from millstream.broker.extensions.admin.console_access import needs_login
 from millstream.broker.extensions.admin.own_node import OwnNode, connect_to_any
 from millstream.broker.extensions.admin.sources import CallRegistry
 from millstream.broker.extensions.console.connect.connect_clusters import ConnectClusters
@@ -64,7 +65,9 @@ class Visitor:
         self._connectors = connectors
         self._throttles = throttles
         self._permissions = Permissions(services, session)
-        self.principal = session.principal
+        self.principal, self.host = session.principal, session.client_host
+        # None if the console needs no login.
+        self.user = session.principal.removeprefix("User:") if needs_login(services.config) else None
         # Equal for two visits that may see the same.
         self.access: object = session.principal, session.client_host, services.metadata.image.acls
         self.may, self.require = self._permissions.may, self._permissions.require

@@ -1,9 +1,9 @@
-"""Previews and resets the offsets of a group, and deletes a group or its offsets."""
+"""Resets the offsets of a group, and deletes a group or its offsets, each with its effect."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from http import HTTPStatus
 from typing import Annotated, TypeVar
@@ -11,13 +11,16 @@ from typing import Annotated, TypeVar
 import msgspec
 
 from millstream.broker.client.offsets import found_or_end, nearest_offset
-from millstream.broker.extensions.console.confirmation import require_name
+from millstream.broker.extensions.console.confirmation import Effect, Unchanged, confirm, is_from_page, require_name
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.groups.group_views import GroupView
 from millstream.broker.extensions.console.groups.share_offsets import ALTER_OFFSETS_VERSION, alter_request
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.parameters import OFFSET_MAX
+from millstream.broker.extensions.console.rendering.html import Html, element, join
+from millstream.broker.extensions.console.rendering.layout import NONE, at_least, number, table
 from millstream.broker.extensions.console.topics.topic_actions import INT32_MAX
+from millstream.broker.metadata import name_some
 from millstream.broker.network import PeerUnreachable
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import READ_TOPIC
@@ -48,6 +51,8 @@ OFFSET_COMMIT_VERSION = 9
 DELETE_GROUPS_VERSION = 2
 DELETE_OFFSETS_VERSION = 0
 TIMEOUT_MS = 5_000
+# The most rows in each table of a group's partitions or members.
+ROWS_MAX = 200
 
 Partition = Annotated[int, msgspec.Meta(ge=0, le=INT32_MAX)]
 Offset = Annotated[int, msgspec.Meta(ge=0, le=OFFSET_MAX)]
@@ -65,10 +70,18 @@ class Target(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class NewOffset:
+    """The group's offset in one partition before and after a reset. `first` is the start offset of the partition."""
+
     topic: str
     partition: int
     before: int | None
     after: int
+    first: int
+
+    @property
+    def step(self) -> int:
+        """The offsets that are skipped, or if negative, read again. Without an offset, the group has read nothing."""
+        return max(self.after, self.first) - max(self.before or 0, self.first)
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,8 +93,10 @@ class ResetPlan:
     notes: list[str]
 
 
-async def plan_reset(visitor: Visitor, group: GroupView, topics: list[str], target: Target, number: int) -> ResetPlan:
-    """The new offsets for `topics`. `number` is the time in milliseconds or the offset, if `target` needs one."""
+async def plan_reset(
+    visitor: Visitor, group: GroupView, topics: Iterable[str], target: Target, value: int
+) -> ResetPlan:
+    """The new offsets for `topics`. `value` is the time in milliseconds or the offset, if `target` needs one."""
     committed = {(each.topic, each.partition): each.committed_offset for each in group.partitions}
     offsets: list[NewOffset] = []
     notes: list[str] = []
@@ -94,7 +109,7 @@ async def plan_reset(visitor: Visitor, group: GroupView, topics: list[str], targ
         try:
             starts = await client.offsets(range(len(topic.partitions)), EARLIEST)
             ends = await client.offsets(starts, LATEST)
-            at_time = await client.offsets(ends, number) if target is Target.TIME else {}
+            at_time = await client.offsets(ends, value) if target is Target.TIME else {}
         finally:
             client.close()
         notes += client.notes
@@ -105,10 +120,10 @@ async def plan_reset(visitor: Visitor, group: GroupView, topics: list[str], targ
                 Target.EARLIEST: starts[partition],
                 Target.LATEST: end,
                 Target.TIME: found_or_end(at_time.get(partition, -1), end),
-                Target.OFFSET: number,
+                Target.OFFSET: value,
             }[target]
             after = nearest_offset(wanted, starts[partition], end)
-            offsets.append(NewOffset(name, partition, committed.get((name, partition)), after))
+            offsets.append(NewOffset(name, partition, committed.get((name, partition)), after, starts[partition]))
     return ResetPlan(group.group, offsets, notes)
 
 
@@ -118,9 +133,17 @@ async def reset(visitor: Visitor, group: GroupView, form: Mapping[str, str]) -> 
         wanted = msgspec.json.decode(form.get("offsets", ""), type=dict[str, dict[Partition, Offset]])
     except msgspec.DecodeError as error:
         raise HttpError(HTTPStatus.BAD_REQUEST, f'offsets must look like {{"orders": {{"0": 120}}}}: {error}') from None
-    if group.members:
-        members = count_text(len(group.members), "member")
-        raise HttpError(HTTPStatus.CONFLICT, f"group {group.group} has {members}. Stop them first")
+    _require_no_members(group)
+    if is_from_page(form):
+        present = await plan_reset(visitor, group, wanted, Target.EARLIEST, 0)
+        planned = [
+            replace(each, after=wanted[each.topic][each.partition])
+            for each in present.offsets
+            if each.partition in wanted[each.topic]
+        ]
+        confirm(form, reset_effect(replace(present, offsets=planned), group))
+        if all(each.before == each.after for each in planned) and not present.notes:
+            raise Unchanged("the group has these offsets already")
     if group.group_type == SHARE_PROTOCOL:
         altered = await _send(
             visitor, group, alter_request(group.group, wanted), AlterShareGroupOffsetsResponse, ALTER_OFFSETS_VERSION
@@ -144,7 +167,76 @@ async def reset(visitor: Visitor, group: GroupView, form: Mapping[str, str]) -> 
             check(partition)
 
 
+def reset_effect(plan: ResetPlan, group: GroupView) -> Effect:
+    skipped = sum(each.step for each in plan.offsets if each.step > 0)
+    repeated = -sum(each.step for each in plan.offsets if each.step < 0)
+    totals = {"skips the messages of {}.": skipped, "reads the messages of {} again.": repeated}
+    counts = [f"The group {text.format(count_text(count, 'offset'))}" for text, count in totals.items() if count]
+    rows = [(each.topic, each.partition, *_offset_cells(each)) for each in plan.offsets[:ROWS_MAX]]
+    return Effect(
+        title=f"Change the offsets of {group.group}",
+        button="Change the offsets",
+        losses=["The group loses its present offsets.", *_redrive_loss(group)] if counts else [],
+        basis=[(each.topic, each.partition, each.before, each.after) for each in plan.offsets],
+        counts=counts or ["No message is skipped or read again."],
+        amount=skipped + repeated,
+        notes=plan.notes,
+        details=join(
+            table(("Topic", "#Partition", "#Now", "#New", "What happens"), rows),
+            rest_line(len(plan.offsets), "first partitions"),
+        ),
+    )
+
+
+def _offset_cells(each: NewOffset) -> tuple[str, str, str]:
+    effect = f"{count_text(abs(each.step), 'offset')} {'skipped' if each.step > 0 else 'read again'}"
+    return "none" if each.before is None else number(each.before), number(each.after), effect if each.step else NONE
+
+
+def rest_line(count: int, what: str) -> Html | None:
+    return element("p", f"The {ROWS_MAX} {what}, of {count:,}.", class_="quiet") if count > ROWS_MAX else None
+
+
+def _require_no_members(group: GroupView) -> None:
+    if group.members:
+        members = count_text(len(group.members), "member")
+        raise HttpError(HTTPStatus.CONFLICT, f"group {group.group} has {members}. Stop them first")
+
+
+def _redrive_loss(group: GroupView) -> list[str]:
+    loss = (
+        f"The queue {group.redrive_of} then lists the jobs that were given back as failed, and a redrive repeats them."
+    )
+    return [loss] if group.redrive_of else []
+
+
+def _removal_effect(group: GroupView, topic: str = "") -> Effect:
+    """The effect of deleting the offsets of a topic, or the whole group."""
+    partitions = [each for each in group.partitions if topic in ("", each.topic)]
+    unfinished = sum(each.lag or 0 for each in partitions)
+    lag = at_least(unfinished, is_complete=group.lag is not None)
+    names = name_some(sorted({each.topic for each in partitions}))
+    if group.group_type == SHARE_PROTOCOL:
+        loss = f"The queue loses its progress in {names}. New workers begin where share.auto.offset.reset says"
+        count = f"Unfinished jobs, counted in offsets: {lag}."
+    else:
+        loss = f"The group loses its offsets in {names}. New consumers begin where auto.offset.reset says"
+        count = f"Offsets that it has not read: {lag}."
+    losses = _redrive_loss(group) or [f"{loss}. By default, they skip all that is not finished."]
+    return Effect(
+        title=f"Forget {topic} in {group.group}" if topic else f"Delete the group {group.group}",
+        button="Forget the topic" if topic else "Delete",
+        losses=losses if partitions else ["No offsets of the group were found."],
+        counts=[] if group.redrive_of else [count],
+        amount=0 if group.redrive_of else unfinished,
+        name="" if topic else group.group,
+    )
+
+
 async def delete_group(visitor: Visitor, group: GroupView, form: Mapping[str, str]) -> None:
+    if is_from_page(form):
+        _require_no_members(group)
+        confirm(form, _removal_effect(group))
     require_name(form, group.group)
     request = DeleteGroupsRequest(groups_names=[group.group])
     response = await _send(visitor, group, request, DeleteGroupsResponse, DELETE_GROUPS_VERSION)
@@ -158,6 +250,8 @@ async def forget_topic(visitor: Visitor, group: GroupView, form: Mapping[str, st
     if not offsets:
         reason = f"group {group.group} has no offsets of a topic {name}, so nothing has changed"
         raise HttpError(HTTPStatus.BAD_REQUEST, reason)
+    if is_from_page(form):
+        confirm(form, _removal_effect(group, name))
     if group.group_type == SHARE_PROTOCOL:
         shared = DeleteShareGroupOffsetsRequest(
             group_id=group.group, topics=[DeleteShareGroupOffsetsRequestTopic(topic_name=name)]

@@ -4,9 +4,17 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from heapq import nlargest
 
-from millstream.broker.extensions.console.groups.group_actions import NewOffset, ResetPlan, Target
+from millstream.broker.extensions.console.confirmation import preview_page
+from millstream.broker.extensions.console.groups.group_actions import (
+    ROWS_MAX,
+    ResetPlan,
+    Target,
+    reset_effect,
+    rest_line,
+)
 from millstream.broker.extensions.console.groups.group_causes import GroupCauses
 from millstream.broker.extensions.console.groups.group_members import MemberView
 from millstream.broker.extensions.console.groups.group_views import (
@@ -15,13 +23,14 @@ from millstream.broker.extensions.console.groups.group_views import (
     GroupSummary,
     GroupView,
     LagView,
+    lag_text,
 )
 from millstream.broker.extensions.console.groups.lag_history import LagSample
 from millstream.broker.extensions.console.rendering.charts import chart
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
+    NONE,
     REFRESH_S,
-    UNKNOWN,
     action,
     deletion,
     duration,
@@ -29,12 +38,14 @@ from millstream.broker.extensions.console.rendering.layout import (
     filter_field,
     found_line,
     labelled,
+    nothing,
     number,
     number_field,
     page,
+    problems,
     select,
     table,
-    text_field,
+    with_code,
 )
 from millstream.broker.extensions.console.rendering.times import time_field
 from millstream.broker.health.groups import start_text
@@ -46,8 +57,6 @@ TARGETS = {
     Target.TIME: "At a time",
     Target.OFFSET: "At an offset",
 }
-# The most rows in each table of a group's partitions or members.
-ROWS_MAX = 200
 # What a page says about groups that are not consumer groups.
 GROUP_TYPES = {
     SHARE_PROTOCOL: join("Share group", element("small", "its members share partitions")),
@@ -59,31 +68,38 @@ def groups_page(view: GroupList, *, text: str) -> Html:
     shown = view.groups[:GROUPS_MAX]
     if shown:
         results = table(("Group", "State", "#Members", "#Lag", "#Lag in time", "Topics"), map(_group_row, shown))
-    elif text:
-        results = element("p", "No group has this text in its name.", class_="empty")
     else:
-        results = element("p", "There are no groups yet.", class_="empty")
+        results = nothing(
+            "No group has this text in its name." if text else "There are no groups yet.", is_partial=bool(view.notes)
+        )
     return page(
         "Groups",
         element("h1", "Groups"),
         element("form", filter_field(text, "Filter groups"), class_="bar", role="search", data_live=True),
-        found_line(len(shown), len(view.groups), "group"),
-        element("div", *_notes(view), results, id="results"),
+        found_line(len(shown), len(view.groups), "group", view.notes),
+        element("div", problems(view.notes), results, id="results"),
         section="groups",
     )
 
 
 def _group_row(group: GroupView) -> Sequence[object]:
+    name = element("a", group.group, href=address("groups", group.group))
+    if group.redrive_of:
+        return name, _part_of_queue(group.redrive_of), NONE, NONE, NONE, NONE
     topics = sorted({each.topic for each in group.partitions})
     links = [join(", " if place else None, _topic_link(topic)) for place, topic in enumerate(topics[:3])]
     return (
-        element("a", group.group, href=address("groups", group.group)),
+        name,
         _group_state(group),
         number(len(group.members)),
-        number(group.lag),
+        lag_text(group),
         duration(group.lag_seconds),
         join(*links, f" and {len(topics) - 3} more" if len(topics) > 3 else None),
     )
+
+
+def _part_of_queue(queue: str) -> Html:
+    return join("Part of the queue ", element("a", queue, href=address("groups", queue, "queue")))
 
 
 def group_lags(groups: Sequence[GroupSummary]) -> Html:
@@ -92,7 +108,7 @@ def group_lags(groups: Sequence[GroupSummary]) -> Html:
         (
             element("a", each.group, href=address("groups", each.group)),
             number(each.members),
-            number(each.lag),
+            lag_text(each),
             duration(each.lag_seconds),
         )
         for each in groups
@@ -104,13 +120,15 @@ def group_page(
     group: GroupView, view: GroupList, causes: GroupCauses, history: Sequence[LagSample], *, can_change: bool
 ) -> Html:
     times_s = [each.time_s for each in history]
+    if group.redrive_of:
+        return _redrive_page(group, group.redrive_of, can_change=can_change)
     return page(
         group.group,
         element("p", element("a", "Groups", href="/groups"), class_="path"),
         element("h1", group.group),
         element(
             "div",
-            *_notes(view),
+            problems(view.notes),
             fact_list(
                 ("State", _group_state(group)),
                 ("Type", GROUP_TYPES.get(group.group_type, "Consumer group")),
@@ -125,7 +143,7 @@ def group_page(
             _causes(causes),
             element(
                 "div",
-                chart("Lag", times_s, [each.lag for each in history], lambda lag: f"{lag:,.0f}"),
+                chart("Lag in offsets", times_s, [each.lag for each in history], lambda lag: f"{lag:,.0f}"),
                 chart("Lag in time", times_s, [each.lag_seconds for each in history], duration),
                 class_="charts",
             ),
@@ -134,7 +152,11 @@ def group_page(
                 element("h2", "Lag by partition"),
                 _lag_table(group.partitions)
                 if group.partitions
-                else element("p", "This group has not committed any offset.", class_="empty"),
+                else element(
+                    "p",
+                    "Its offsets are unknown." if group.lag is None else "This group has not committed any offset.",
+                    class_="empty",
+                ),
                 _start_note(group),
             ),
             element(
@@ -153,10 +175,22 @@ def group_page(
     )
 
 
+def _redrive_page(group: GroupView, queue: str, *, can_change: bool) -> Html:
+    text = ". This group has no consumers: its offsets store which failed jobs were given back."
+    return page(
+        group.group,
+        element("p", element("a", "Groups", href="/groups"), class_="path"),
+        element("h1", group.group),
+        element("p", _part_of_queue(queue), text, class_="notice"),
+        deletion(f"Delete {group.group}", address("groups", group.group, "delete")) if can_change else None,
+        section="groups",
+    )
+
+
 def _causes(found: GroupCauses) -> Html | None:
     if not found.causes:
         return None
-    items = [element("li", cause.text) for cause in found.causes]
+    items = [element("li", with_code(cause.text)) for cause in found.causes]
     return element("section", element("h2", "What holds this group back"), element("ul", *items))
 
 
@@ -173,23 +207,17 @@ def _lag_table(partitions: Sequence[LagView]) -> Html:
     if len(partitions) > ROWS_MAX:
         shown = nlargest(ROWS_MAX, partitions, key=lambda each: each.lag or 0)
     columns = ("Topic", "#Partition", "#Lag", "#Lag in time", "#Committed", "#End", "Read by")
-    return join(table(columns, map(_lag_row, shown)), _rest(len(partitions), "partitions with the highest lag"))
+    return join(table(columns, map(_lag_row, shown)), rest_line(len(partitions), "partitions with the highest lag"))
 
 
 def _start_note(group: GroupView) -> Html | None:
     uncommitted = [each for each in group.partitions if each.committed_offset is None]
     text = start_text(is_shared=group.group_type == SHARE_PROTOCOL)
     if any(each.lag for each in uncommitted):
-        text += " Until the group has an offset there, all messages of a partition count as lag."
+        text += " Until the group has an offset there, all offsets of a partition count as lag."
     elif len(uncommitted) < len(group.partitions):
         return None
     return element("p", text, class_="quiet")
-
-
-def _rest(count: int, what: str) -> Html | None:
-    if count <= ROWS_MAX:
-        return None
-    return element("p", f"The {ROWS_MAX} {what}, of {count:,}.", class_="quiet")
 
 
 def _members_table(members: Sequence[MemberView]) -> Html:
@@ -200,7 +228,7 @@ def _members_table(members: Sequence[MemberView]) -> Html:
         protocol = (each.protocol,) if is_mixed else ()
         rows.append((each.client_id, each.host, *protocol, element("code", each.member_id)))
     columns = ("Client", "Host", *(("Protocol",) if is_mixed else ()), "Member id")
-    return join(table(columns, rows), _rest(len(members), "first members"))
+    return join(table(columns, rows), rest_line(len(members), "first members"))
 
 
 def _changes(group: GroupView) -> Iterable[Html]:
@@ -224,63 +252,24 @@ def _changes(group: GroupView) -> Iterable[Html]:
         yield action(
             "Forget a topic",
             address("groups", group.group, "forget"),
-            element(
-                "p",
-                "The group loses its offsets of this topic, and shows no lag for it any more. This cannot be undone: "
-                "if it reads the topic again, it begins like a new group.",
-                class_="quiet",
-            ),
-            labelled("Type the name of the topic", text_field("topic", required=True, placeholder=topics[0])),
+            labelled("Topic", select("topic", [(topic, topic) for topic in topics], "")),
             button="Forget",
-            is_dangerous=True,
         )
-    yield deletion(f"Delete {group.group}", address("groups", group.group, "delete"), group.group)
+    yield deletion(f"Delete {group.group}", address("groups", group.group, "delete"))
 
 
 def reset_page(plan: ResetPlan, group: GroupView) -> Html:
     """The preview of new offsets."""
-    offsets: dict[str, dict[str, int]] = {}
+    offsets: dict[str, dict[int, int]] = {}
     for each in plan.offsets:
-        offsets.setdefault(each.topic, {})[str(each.partition)] = each.after
+        offsets.setdefault(each.topic, {})[each.partition] = each.after
+    effect, back = reset_effect(plan, group), address("groups", plan.group)
     if group.members:
         members = "1 member reads" if len(group.members) == 1 else f"{len(group.members)} members read"
-        end = element("p", f"{members} for this group. Stop them first, then change the offsets.", class_="problem")
-    else:
-        end = element(
-            "form",
-            element("input", type="hidden", name="offsets", value=json.dumps(offsets)),
-            element("button", "Change the offsets"),
-            element("a", "Cancel", href=address("groups", plan.group), class_="button"),
-            method="post",
-            action=address("groups", plan.group, "offsets"),
-            class_="bar",
+        effect = replace(
+            effect, notes=[*plan.notes, f"{members} for this group. Stop them first, then change the offsets."]
         )
-    return page(
-        "New offsets",
-        element("p", element("a", plan.group, href=address("groups", plan.group)), class_="path"),
-        element("h1", "New offsets"),
-        *[element("p", note, class_="problem") for note in plan.notes],
-        end,
-        table(("Topic", "#Partition", "#Now", "#New", "What happens"), map(_new_offset_row, plan.offsets[:ROWS_MAX])),
-        _rest(len(plan.offsets), "first partitions"),
-        section="groups",
-    )
-
-
-def _new_offset_row(each: NewOffset) -> Sequence[object]:
-    if each.before is None:
-        effect = "has no offset yet"
-    elif each.after == each.before:
-        effect = "nothing changes"
-    elif each.after < each.before:
-        effect = f"{_messages(each.before - each.after)} read again"
-    else:
-        effect = f"{_messages(each.after - each.before)} skipped"
-    return _topic_link(each.topic), each.partition, number(each.before), number(each.after), effect
-
-
-def _messages(count: int) -> str:
-    return "1 message is" if count == 1 else f"{count:,} messages are"
+    return preview_page(effect, None if group.members else f"{back}/offsets", {"offsets": json.dumps(offsets)}, back)
 
 
 def _lag_row(each: LagView) -> Sequence[object]:
@@ -294,7 +283,7 @@ def _lag_row(each: LagView) -> Sequence[object]:
         duration(each.lag_seconds),
         element("a", committed, href=next_message, title="Show the next messages of the group"),
         number(each.end_offset),
-        UNKNOWN if each.member is None else each.member.client_id,
+        NONE if each.member is None else each.member.client_id,
     )
 
 
@@ -305,7 +294,3 @@ def _group_state(group: GroupView) -> Html:
 
 def _topic_link(topic: str) -> Html:
     return element("a", topic, href=address("topics", topic))
-
-
-def _notes(view: GroupList) -> Iterable[Html]:
-    return [element("p", note, class_="problem") for note in view.notes]

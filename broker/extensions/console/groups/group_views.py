@@ -8,16 +8,19 @@ from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from itertools import chain
 
+from millstream.broker.client.dead_letters import redriven_queue
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.extensions.admin.group_metrics import GroupLag, LagReader
-from millstream.broker.extensions.console.gateway.nodes import ask_nodes
-from millstream.broker.extensions.console.gateway.visitor import Visitor, check
+from millstream.broker.extensions.console.gateway.nodes import ask_coordinators, ask_nodes, require_listed
+from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.groups.group_causes import GroupCauses, group_causes
 from millstream.broker.extensions.console.groups.group_members import HIDDEN, GroupMembers, MemberView, describe_groups
 from millstream.broker.extensions.console.groups.lag_history import LagHistory
 from millstream.broker.extensions.console.groups.share_offsets import share_offsets
+from millstream.broker.extensions.console.rendering.layout import at_least
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
+from millstream.broker.metadata import CONSUMER_OFFSETS
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC
@@ -61,18 +64,22 @@ class LagView:
 
 @dataclass(frozen=True, slots=True)
 class GroupView:
-    """A group with its members and its lag. `lag_seconds` is the greatest of all partitions, and None if it is unknown.
+    """A group with its members and its lag. `lag_seconds` is the greatest of all partitions.
 
-    `group_type` is "classic", "consumer", "share" or "streams"."""
+    Both lags are None if a partition's is unknown. `known_lag` is the sum of the other partitions. `group_type` is
+    "classic", "consumer", "share" or "streams". `redrive_of` names a queue, if the group only stores which failed jobs
+    of that queue were given back."""
 
     group: str
     state: str
     coordinator: int
     members: list[MemberView]
     partitions: list[LagView]
-    lag: int
+    lag: int | None
+    known_lag: int
     lag_seconds: float | None
     group_type: str
+    redrive_of: str | None
 
 
 @dataclass(slots=True)
@@ -85,17 +92,18 @@ class GroupList:
 
 @dataclass(frozen=True, slots=True)
 class GroupSummary:
-    """A group's number of members and total lag. The lags are None if no leader answered."""
+    """A group's number of members and total lag. See `GroupView`."""
 
     group: str
     members: int
     lag: int | None
+    known_lag: int
     lag_seconds: float | None
 
 
 @dataclass(frozen=True, slots=True)
 class HighestLags:
-    """The groups that are furthest behind."""
+    """The groups that are furthest behind, and then those whose lag is unknown."""
 
     highest_lags: list[GroupSummary]
 
@@ -110,9 +118,27 @@ class TopicGroups:
 
 @dataclass(frozen=True, slots=True)
 class _Found:
+    """A group as its coordinator reports it. Without `has_all_offsets`, the coordinator could not read some."""
+
     coordinator: int
     described: GroupMembers
     offsets: GroupOffsets
+    has_all_offsets: bool
+    redrive_of: str | None = None
+
+    def is_measured(self, ends: Mapping[TopicPartition, int]) -> bool:
+        """Whether the lag of each partition is known."""
+        offsets = self.offsets
+        has_starts = offsets.is_shared or None not in offsets.uncommitted.values()
+        has_ends = offsets.committed.keys() <= ends.keys() and offsets.uncommitted.keys() <= ends.keys()
+        return self.has_all_offsets and has_starts and has_ends
+
+    def summary(self, lag: GroupLag, ends: Mapping[TopicPartition, int]) -> GroupSummary:
+        total, offsets = lag.records_of_topic.total(), self.offsets
+        if not self.is_measured(ends):
+            return GroupSummary(offsets.group_id, offsets.members, None, total, None)
+        seconds = lag.seconds_max if len(lag.seconds) == len(lag.records) else None
+        return GroupSummary(offsets.group_id, offsets.members, total, total, seconds)
 
 
 class GroupReader:
@@ -133,24 +159,13 @@ class GroupReader:
         """The groups that are furthest behind. Adds to `notes` what is missing."""
         found, ends = await self._complete(await self._find(visitor, "", None, notes))
         behind = await self._slices.run(_furthest_behind(found, ends))
-        views = await self._views(visitor, behind, ends)
-        return HighestLags([GroupSummary(each.group, len(each.members), each.lag, each.lag_seconds) for each in views])
+        return HighestLags(await self._summaries(behind, ends))
 
     async def of_topic(self, visitor: Visitor, topic: str) -> TopicGroups:
         notes: list[str] = []
         found = await self._find(visitor, "", None, notes)
-        offsets = await self._slices.run(_offsets_of_topic(found, topic))
-        lags = await self._lags.measure(*await self._lags.complete(offsets))
-        groups = [
-            GroupSummary(
-                group=lag.offsets.group_id,
-                members=lag.offsets.members,
-                lag=lag.records_of_topic[topic] if lag.records else None,
-                lag_seconds=lag.seconds_max if lag.seconds else None,
-            )
-            for lag in lags
-        ]
-        return TopicGroups(groups, notes)
+        readers = await self._slices.run(_readers_of(found, topic))
+        return TopicGroups(await self._summaries(*await self._complete(readers)), notes)
 
     async def find(self, visitor: Visitor, name: str) -> tuple[GroupView, GroupList]:
         """One group, with the notes about it. Raises HttpError if it does not exist."""
@@ -178,8 +193,12 @@ class GroupReader:
     async def _one(self, visitor: Visitor, name: str, notes: list[str]) -> tuple[GroupView, GroupMembers]:
         visitor.require(DESCRIBE_GROUP, name)
         found = await self._find(visitor, "", name, notes)
+        if not found and notes:
+            raise HttpError(
+                HTTPStatus.SERVICE_UNAVAILABLE, f"it is unknown whether group {name} exists. {' '.join(notes)}"
+            )
         if not found:
-            raise HttpError(HTTPStatus.NOT_FOUND, ". ".join([f"there is no group {name}", *notes]))
+            raise HttpError(HTTPStatus.NOT_FOUND, f"there is no group {name}")
         [group] = await self._views(visitor, *await self._complete(found[:1]))
         return group, found[0].described
 
@@ -188,7 +207,7 @@ class GroupReader:
         hidden: set[str] = set()
 
         async def ask(node_id: int, peer: PeerConnection) -> list[_Found]:
-            names = [name] if name is not None else await group_names(visitor, node_id, peer, text)
+            names = [name] if name is not None else await group_names(visitor, peer, text)
             if len(names) > GROUPS_MAX:
                 notes.append(f"Only the first {GROUPS_MAX} of {len(names):,} groups of node {node_id} were read.")
             described = await describe_groups(peer, names[:GROUPS_MAX]) if names else {}
@@ -196,7 +215,7 @@ class GroupReader:
             shown = {group: about for group, about in described.items() if about is not HIDDEN}
             return await self._with_offsets(visitor, peer, node_id, shown)
 
-        of_nodes = await ask_nodes(visitor.view.active_nodes(), visitor.connect, ask, "The groups", notes)
+        of_nodes = await ask_coordinators(visitor, CONSUMER_OFFSETS, ask, "The groups", notes)
         if name in hidden:
             raise HttpError(HTTPStatus.FORBIDDEN, f"group {name} has topics that you may not describe")
         return sorted((each for found in of_nodes for each in found), key=lambda each: each.offsets.group_id)
@@ -207,8 +226,9 @@ class GroupReader:
         """These groups with their offsets. Leaves out topics that the visitor may not see."""
         found: list[_Found] = []
         for name in [name for name, about in described.items() if about.group_type == SHARE_PROTOCOL]:
-            offsets_of_group = await share_offsets(peer, name, len(described[name].members))
-            found.append(_Found(node_id, described[name], offsets_of_group))
+            found.append(
+                _Found(node_id, described[name], *await share_offsets(peer, name, len(described[name].members)))
+            )
         names = [name for name, about in described.items() if about.group_type != SHARE_PROTOCOL]
         for start in range(0, len(names), GROUPS_PER_REQUEST):
             wanted = names[start : start + GROUPS_PER_REQUEST]
@@ -225,13 +245,20 @@ class GroupReader:
                 # If OffsetFetch failed, leave out the assigned topics. Their partitions would seem to have no offset.
                 topics = frozenset() if group.error_code else await self._slices.run(_assigned_topics(visitor, about))
                 of_group = GroupOffsets(group.group_id, len(about.members), committed, subscribed=topics)
-                found.append(_Found(node_id, about, of_group))
+                marks = [each.partitions[0].metadata or "" for each in group.topics if each.partitions]
+                found.append(
+                    _Found(node_id, about, of_group, not group.error_code, redriven_queue(group.group_id, marks))
+                )
         return found
 
     async def _complete(self, found: Sequence[_Found]) -> tuple[list[_Found], dict[TopicPartition, int]]:
         """Add to each group its partitions that have no committed offset. Also returns the partitions' end offsets."""
         groups, ends = await self._lags.complete([each.offsets for each in found])
         return [replace(each, offsets=offsets) for each, offsets in zip(found, groups, strict=True)], ends
+
+    async def _summaries(self, found: Sequence[_Found], ends: Mapping[TopicPartition, int]) -> list[GroupSummary]:
+        lags = await self._lags.measure([each.offsets for each in found], ends)
+        return [each.summary(lag, ends) for each, lag in zip(found, lags, strict=True)]
 
     async def _views(
         self, visitor: Visitor, found: Sequence[_Found], ends: Mapping[TopicPartition, int]
@@ -245,13 +272,16 @@ class GroupReader:
         return views
 
 
-async def group_names(visitor: Visitor, node_id: int, peer: PeerConnection, text: str = "") -> list[str]:
+def lag_text(group: GroupView | GroupSummary) -> str:
+    return at_least(group.known_lag, is_complete=group.lag is not None)
+
+
+async def group_names(visitor: Visitor, peer: PeerConnection, text: str = "") -> list[str]:
     """The groups of a node whose names contain `text`, in any case."""
     response = await peer.send(
         ListGroupsRequest(), ListGroupsResponse, version=LIST_GROUPS_VERSION, timeout_ms=TIMEOUT_MS
     )
-    if node_id == visitor.view.node_id:
-        check(response)
+    require_listed(response.error_code)
     # A user who may describe the cluster gets the names of all groups, but could not open their pages.
     groups = await visitor.permitted(response.groups, DESCRIBE_GROUP, "group_id")
     return sorted(group.group_id for group in groups if text.lower() in group.group_id.lower())
@@ -280,7 +310,7 @@ def _assigned_topics(visitor: Visitor, group: GroupMembers) -> Steps[frozenset[s
     return frozenset(visible)
 
 
-def _offsets_of_topic(found: Sequence[_Found], topic: str) -> Steps[list[GroupOffsets]]:
+def _readers_of(found: Sequence[_Found], topic: str) -> Steps[list[_Found]]:
     """The groups that read the topic, without their other topics."""
     groups = []
     for each in found:
@@ -291,8 +321,9 @@ def _offsets_of_topic(found: Sequence[_Found], topic: str) -> Steps[list[GroupOf
             yield
         uncommitted = {key: offset for key, offset in each.offsets.uncommitted.items() if key[0] == topic}
         subscribed = each.offsets.subscribed & {topic}
-        if committed or uncommitted or subscribed:
-            groups.append(replace(each.offsets, committed=committed, uncommitted=uncommitted, subscribed=subscribed))
+        if (committed or uncommitted or subscribed) and not each.redrive_of:
+            offsets = replace(each.offsets, committed=committed, uncommitted=uncommitted, subscribed=subscribed)
+            groups.append(replace(each, offsets=offsets))
     return groups
 
 
@@ -303,7 +334,7 @@ def _furthest_behind(found: Sequence[_Found], ends: Mapping[TopicPartition, int]
         for _, lag in each.offsets.lags(ends):
             total += lag
             yield
-        if total:
+        if (total or not each.is_measured(ends)) and not each.redrive_of:
             behind.append((total, each))
     behind.sort(key=lambda pair: pair[0], reverse=True)
     return [each for _, each in behind[:LAGS_SHOWN]]
@@ -337,13 +368,16 @@ def _view(found: _Found, lag: GroupLag, ends: Mapping[TopicPartition, int]) -> S
         )
     # The partitions are nearly sorted already, so this sort does not block the event loop for long.
     partitions.sort(key=lambda each: (each.topic, each.partition))
+    summary = found.summary(lag, ends)
     return GroupView(
         group=found.offsets.group_id,
         state=found.described.state,
         coordinator=found.coordinator,
         members=members,
         partitions=partitions,
-        lag=lag.records_of_topic.total(),
-        lag_seconds=lag.seconds_max if lag.seconds else None,
+        lag=summary.lag,
+        known_lag=summary.known_lag,
+        lag_seconds=summary.lag_seconds,
         group_type=found.described.group_type,
+        redrive_of=found.redrive_of,
     )

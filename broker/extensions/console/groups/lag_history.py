@@ -19,11 +19,11 @@ INTERVAL_S = 4.0
 
 @dataclass(frozen=True, slots=True)
 class LagSample:
-    """The lag of a group at one time. `lag` counts messages. `lag_seconds` is 0 if it is unknown."""
+    """The lag of a group at one time. `lag` counts offsets. None stands for unknown."""
 
     time_s: float
-    lag: int
-    lag_seconds: float
+    lag: int | None
+    lag_seconds: float | None
 
 
 class LagHistory:
@@ -31,7 +31,7 @@ class LagHistory:
         # By visitor and group. The one that was sampled last is at the end.
         self._groups: OrderedDict[tuple[str, str], deque[LagSample]] = OrderedDict()
 
-    def add(self, principal: str, group: str, lag: int, lag_seconds: float | None) -> None:
+    def add(self, principal: str, group: str, lag: int | None, lag_seconds: float | None) -> None:
         samples = self._groups.setdefault((principal, group), deque(maxlen=SAMPLES_MAX))
         self._groups.move_to_end((principal, group))
         if len(self._groups) > GROUPS_MAX:
@@ -39,7 +39,7 @@ class LagHistory:
         now_s = time.monotonic()
         if len(samples) > 1 and now_s - samples[-2].time_s < INTERVAL_S:
             samples.pop()
-        samples.append(LagSample(now_s, lag, lag_seconds or 0))
+        samples.append(LagSample(now_s, lag, lag_seconds))
 
     def of(self, principal: str, group: str) -> Sequence[LagSample]:
         """The samples of a group, the oldest first."""

@@ -5,45 +5,53 @@ It can also pause the queue, and write failed jobs back to their topics."""
 from __future__ import annotations
 
 import asyncio
+import math
 import shlex
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field
+from functools import partial
 from http import HTTPStatus
 from itertools import islice
 from typing import TypeVar
 
-from millstream.broker.client.dead_letters import DeadLetterQueue, Outcome
+from millstream.broker.client.dead_letters import DeadLetter, DeadLetterQueue, Outcome
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.share_groups import Queue, queue_request, read_queue
-from millstream.broker.config.group_configs import PAUSE
+from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE, PAUSE
 from millstream.broker.extensions.admin.share_lag import DESCRIBE_OFFSETS_VERSION
+from millstream.broker.extensions.console.confirmation import Effect, Form, confirm, is_from_page
 from millstream.broker.extensions.console.gateway.nodes import ask_nodes
 from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_GROUP_SETTINGS
 from millstream.broker.extensions.console.gateway.visitor import Visitor, refusal
-from millstream.broker.extensions.console.groups.group_views import GroupView
+from millstream.broker.extensions.console.groups.group_views import GroupReader, GroupView
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_side
 from millstream.broker.extensions.console.messages.message_section import content_text, short_text
 from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
+    NONE,
     REFRESH_S,
     UNKNOWN,
+    at_least,
     button,
     deletion,
     duration,
     fact_list,
+    nothing,
     number,
     page,
+    problems,
 )
 from millstream.broker.extensions.console.rendering.times import time_element
-from millstream.broker.extensions.console.topics.settings import change_setting
+from millstream.broker.extensions.console.topics.settings import SettingChange
 from millstream.broker.extensions.schemas.values.framing import schema_names
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
+from millstream.broker.metadata import name_some
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
-from millstream.broker.security import READ_TOPIC
+from millstream.broker.security import DESCRIBE_TOPIC, READ_TOPIC
 from millstream.broker.text import count_text
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import KafkaError
@@ -54,6 +62,8 @@ from millstream.protocol.records import Record
 FAILED_SHOWN = 50
 # How many failed jobs one click gives back. The rest needs another click.
 RETURNED_MAX = 1000
+# How many failed jobs a page counts.
+COUNTED_MAX = 10_000
 CHARACTERS_MAX = 4_000
 # How long a page reads dead letters, and how many pages may read them at the same time.
 READ_S = 3.0
@@ -68,7 +78,7 @@ class FailedJob:
     """A job in the dead letter queue.
 
     `letter` is the place of its record in the dead letter topic, for example jobs-failed-0@12. The other fields
-    describe the original job."""
+    describe the original job. Without `has_copy`, the letter lacks its key and value."""
 
     letter: str
     topic: str
@@ -77,6 +87,7 @@ class FailedJob:
     deliveries: int
     reason: str
     failed_ms: int
+    has_copy: bool
     key: Content
     value: Content
 
@@ -85,15 +96,16 @@ class FailedJob:
 class QueueView:
     """What the queue page of a share group shows.
 
-    `next_due_ms` is when the next delayed job is due. `failed` are the oldest failed jobs that were not yet written
-    back to their topics.
+    `waiting` counts offsets. It is None if a partition has not reported them, and the other numbers then lack that
+    partition. `next_due_ms` is when the next delayed job is due. `failed` are the oldest failed jobs that were not yet
+    written back to their topics. `failed_count` is the number of all, or with `is_failed_count_partial`, the least.
 
     `dead_letters` is the name of the group's dead letter topic, or empty if the group has none. Without
     `are_failed_known`, a note says why the failed jobs are missing."""
 
     group: str
     paused: bool
-    waiting: int
+    waiting: int | None
     delayed: int
     next_due_ms: int | None
     in_work: int
@@ -103,8 +115,20 @@ class QueueView:
     expired_locks: int = 0
     failed: list[FailedJob] = field(default_factory=list)
     has_more_failed: bool = False
+    failed_count: int | None = None
+    is_failed_count_partial: bool = False
     are_failed_known: bool = False
     notes: list[str] = field(default_factory=list)
+
+
+@dataclass(slots=True)
+class _Letters:
+    """The dead letters that were counted, and the topics of their jobs. With `is_partial`, there may be more."""
+
+    oldest: list[DeadLetter] = field(default_factory=list)
+    count: int = 0
+    topics: set[str] = field(default_factory=set)
+    is_partial: bool = False
 
 
 class Redriver:
@@ -119,7 +143,7 @@ class Redriver:
         if not visitor.may(DESCRIBE_GROUP_SETTINGS, view.group):
             view.notes.append("You may not see the settings of this group, which say where its failed jobs are.")
             return
-        view.dead_letters = visitor.view.dead_letter_topic(view.group)
+        view.dead_letters = visitor.view.group_settings(view.group).get(DEAD_LETTER_QUEUE, "")
         if not view.dead_letters:
             view.are_failed_known = True
             return
@@ -129,22 +153,16 @@ class Redriver:
         if self._readers.locked():
             view.notes.append("Too many people read failed jobs at the moment. Load the page again.")
             return
-        ends_s = time.monotonic() + READ_S
         try:
             async with self._readers:
-                letters = await _with_letters(
-                    visitor, view.group, lambda queue: list(islice(queue.letters(ends_s), FAILED_SHOWN + 1))
-                )
+                found = await _with_letters(visitor, view.group, partial(_count_letters, count_max=COUNTED_MAX))
         except (ClientError, HttpError, KafkaError) as error:
             view.notes.append(f"The failed jobs cannot be read: {error}.")
             return
-        view.are_failed_known = True
-        view.has_more_failed = len(letters) > FAILED_SHOWN
-        if not view.has_more_failed and time.monotonic() > ends_s:
-            view.has_more_failed = True
-            view.notes.append(f"There may be more failed jobs: {view.dead_letters} could not be read to its end.")
+        letters, view.failed_count, view.is_failed_count_partial = found.oldest, found.count, found.is_partial
+        view.are_failed_known, view.has_more_failed = True, found.is_partial or found.count > len(letters)
         records: dict[str, list[Record]] = {}
-        for letter in letters[:FAILED_SHOWN]:
+        for letter in letters:
             records.setdefault(letter.source[0], []).append(letter.record)
         known = {topic: await visitor.schemas.load(topic, schema_names(each)) for topic, each in records.items()}
 
@@ -157,27 +175,34 @@ class Redriver:
                     letter.delivery_count,
                     letter.reason,
                     letter.record.timestamp,
+                    letter.has_copy,
                     read_side(letter.record, "key", Format.AUTO, CHARACTERS_MAX, known[letter.source[0]]),
                     read_side(letter.record, "value", Format.AUTO, CHARACTERS_MAX, known[letter.source[0]]),
                 )
-                for letter in letters[:FAILED_SHOWN]
+                for letter in letters
             ]
 
         view.failed = await asyncio.to_thread(present)
 
-    async def give_back(self, visitor: Visitor, group: str, wanted: str) -> None:
-        """Write failed jobs back to their topics.
+    async def give_back(self, visitor: Visitor, group: str, form: Form, groups: GroupReader) -> None:
+        """Write failed jobs back to their topics. Raises HttpError if none can go back.
 
-        `wanted` names one dead letter. Empty for the first `RETURNED_MAX`. Raises HttpError if none can go back."""
+        The field `letter` names one dead letter. Without it, the first `RETURNED_MAX` go back."""
         if self._running.locked():
             raise HttpError(HTTPStatus.CONFLICT, "failed jobs are being given back already. Wait a moment")
+        wanted = form.get("letter", "")
+        count_max = 1 if wanted else RETURNED_MAX
 
         def give(queue: DeadLetterQueue) -> Outcome:
-            chosen = (letter for letter in queue.letters() if wanted in ("", letter.name))
-            return queue.give_back(list(islice(chosen, 1 if wanted else RETURNED_MAX)), lambda _: None)
+            return queue.give_back(list(islice(_chosen(queue.letters(), wanted), count_max)), lambda _: None)
 
         async with self._running:
             try:
+                if is_from_page(form):
+                    count = partial(_count_letters, count_max=count_max, wanted=wanted, read_s=math.inf)
+                    found = await _with_letters(visitor, group, count)
+                    confirm(form, await _redrive_effect(visitor, group, found, groups, is_single=bool(wanted)))
+                    count_max = found.count
                 outcome = await _with_letters(visitor, group, give)
             except KafkaError as error:
                 raise refusal(error.code, f"nothing was given back: {error}") from None
@@ -190,11 +215,50 @@ class Redriver:
             raise HttpError(HTTPStatus.BAD_REQUEST, "this job was given back already")
 
 
+def _chosen(letters: Iterator[DeadLetter], wanted: str) -> Iterator[DeadLetter]:
+    return (letter for letter in letters if wanted in ("", letter.name))
+
+
+def _count_letters(queue: DeadLetterQueue, count_max: int, wanted: str = "", read_s: float = READ_S) -> _Letters:
+    found, ends_s = _Letters(), time.monotonic() + read_s
+    for letter in islice(_chosen(queue.letters(ends_s), wanted), count_max):
+        found.count += 1
+        found.topics.add(letter.source[0])
+        if found.count <= FAILED_SHOWN:
+            found.oldest.append(letter)
+    found.is_partial = found.count == count_max or time.monotonic() > ends_s
+    return found
+
+
+async def _redrive_effect(
+    visitor: Visitor, queue: str, letters: _Letters, groups: GroupReader, *, is_single: bool
+) -> Effect | None:
+    """None if there is no job, or if only the queue gets the one job that the user has chosen."""
+    topics = sorted(topic for topic in letters.topics if visitor.may(DESCRIBE_TOPIC, topic))
+    readers = [await groups.of_topic(visitor, topic) for topic in topics]
+    others = sorted({each.group for found in readers for each in found.groups} - {queue})
+    notes = list(dict.fromkeys(note for found in readers for note in found.notes))
+    if not letters.count or (is_single and not others and not notes):
+        return None
+    who = (
+        f"Besides {queue}, these groups get them again: {name_some(others)}." if others else "No other group was found."
+    )
+    rest = " Later ones need another redrive." if letters.is_partial and not is_single else ""
+    return Effect(
+        title=f"Give failed jobs back to {queue}",
+        button=f"Give {count_text(letters.count, 'job')} back",
+        losses=[f"The jobs are written to {name_some(topics)} again, for every group that reads there.", who],
+        counts=[f"Jobs that are sent at once: {letters.count:,}.{rest}"],
+        amount=letters.count,
+        notes=notes,
+    )
+
+
 async def _with_letters(visitor: Visitor, group: str, work: Callable[[DeadLetterQueue], T]) -> T:
     """Run `work` on a thread. It sends the requests of `millstream groups redrive`, so it needs the same permissions.
 
     Raises HttpError, ClientError and KafkaError."""
-    topic = visitor.view.dead_letter_topic(group)
+    topic = visitor.view.group_settings(group).get(DEAD_LETTER_QUEUE)
     if not topic:
         raise HttpError(HTTPStatus.BAD_REQUEST, f"group {group} does not keep its failed jobs")
     visitor.require(READ_TOPIC, topic)
@@ -227,13 +291,12 @@ async def queue_view(visitor: Visitor, group: GroupView, redriver: Redriver) -> 
         raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, " ".join(notes))
     found = list(answered[0].partitions.values())
     due = [each.next_due_ms for each in found if each.next_due_ms is not None]
+    waiting = [(each.lag or 0) - each.delayed - each.in_work - each.retried - each.waiting_letters for each in found]
+    is_known = group.lag is not None and all(each.lag is not None or each.start is None for each in found)
     view = QueueView(
         group=group.group,
         paused=answered[0].is_paused,
-        waiting=sum(
-            max(0, (each.lag or 0) - each.delayed - each.in_work - each.retried - each.waiting_letters)
-            for each in found
-        ),
+        waiting=sum(max(0, count) for count in waiting) if is_known else None,
         delayed=sum(each.delayed for each in found),
         next_due_ms=min(due, default=None),
         in_work=sum(each.in_work for each in found),
@@ -247,6 +310,8 @@ async def queue_view(visitor: Visitor, group: GroupView, redriver: Redriver) -> 
             if each.problem
         ],
     )
+    if not is_known:
+        view.notes.append("The jobs of some partitions are unknown, because they have no leader that answers.")
     if view.expired_locks:
         view.notes.append(
             f"{count_text(view.expired_locks, 'lock')} expired before a worker answered, so jobs may run twice. "
@@ -262,8 +327,10 @@ async def pause_queue(visitor: Visitor, group: str, form: Mapping[str, str]) -> 
     """Pause or resume a share group. The field `paused` is true or false."""
     if form.get("paused") not in ("true", "false"):
         raise HttpError(HTTPStatus.BAD_REQUEST, "paused must be true or false")
-    change = {"name": PAUSE, "value": "true" if form["paused"] == "true" else ""}
-    await change_setting(visitor, ResourceType.GROUP, group, change)
+    change = SettingChange(ResourceType.GROUP, group, PAUSE, "true" if form["paused"] == "true" else None)
+    if is_from_page(form):
+        change.applied_to(visitor.view.group_settings(group))
+    await change.send(visitor)
 
 
 def queue_page(view: QueueView, *, can_change: bool) -> Html:
@@ -271,51 +338,44 @@ def queue_page(view: QueueView, *, can_change: bool) -> Html:
     next_one = None
     if view.next_due_ms is not None:
         next_one = f"next one in {duration(max(0, view.next_due_ms - view.now_ms) / 1000)}"
+    count = partial(at_least, is_complete=view.waiting is not None)
+    pause = button(
+        "Resume the queue" if view.paused else "Pause the queue", f"{path}/pause", paused=str(not view.paused).lower()
+    )
     return page(
         f"Queue of {view.group}",
         element("p", element("a", view.group, href=path), class_="path"),
         element(
             "div",
-            element("h1", "Queue"),
-            button(
-                "Resume the queue" if view.paused else "Pause the queue",
-                f"{path}/pause",
-                paused="false" if view.paused else "true",
-            )
-            if can_change
-            else None,
-            class_="heading",
-        ),
-        element("p", "It is paused: nobody gets jobs until it is resumed.", class_="problem") if view.paused else None,
-        element(
-            "div",
-            *[element("p", note, class_="problem") for note in view.notes],
+            element("div", element("h1", "Queue"), pause if can_change else None, class_="heading"),
+            problems(["It is paused: nobody gets jobs until it is resumed."] if view.paused else []),
+            problems(view.notes),
             fact_list(
-                ("Waiting", number(view.waiting)),
-                ("Delayed", join(number(view.delayed), element("small", next_one) if next_one else None)),
-                ("In work", number(view.in_work)),
-                ("Tried again later", number(view.retrying)),
+                ("Waiting", join(number(view.waiting), element("small", "counted in offsets"))),
+                ("Delayed", join(count(view.delayed), element("small", next_one) if next_one else None)),
+                ("In work", count(view.in_work)),
+                ("Tried again later", count(view.retrying)),
                 ("Failed", _failed_count(view)),
             ),
+            element(
+                "div",
+                element("h2", "Failed jobs"),
+                button("Give all back…", f"{path}/redrive") if can_change and view.failed else None,
+                class_="heading",
+            ),
+            *_failed_section(view, can_change=can_change),
             id="live",
             data_refresh=REFRESH_S,
         ),
-        element(
-            "div",
-            element("h2", "Failed jobs"),
-            button("Give all back", f"{path}/redrive") if can_change and view.failed else None,
-            class_="heading",
-        ),
-        *_failed_section(view, can_change=can_change),
-        deletion(f"Delete {view.group}", f"{path}/delete", view.group) if can_change else None,
+        deletion(f"Delete {view.group}", f"{path}/delete") if can_change else None,
         section="groups",
     )
 
 
 def _failed_count(view: QueueView) -> str:
-    if not view.dead_letters or not view.are_failed_known:
-        return UNKNOWN
-    return f"{len(view.failed)}{'+' if view.has_more_failed else ''}"
+    if view.failed_count is None:
+        return "not kept" if view.are_failed_known else UNKNOWN
+    return at_least(view.failed_count, is_complete=not view.is_failed_count_partial)
 
 
 def _failed_section(view: QueueView, *, can_change: bool) -> Iterator[Html]:
@@ -330,7 +390,7 @@ def _failed_section(view: QueueView, *, can_change: bool) -> Iterator[Html]:
         yield element("div", element("p", text), element("pre", command), class_="empty")
         return
     if not view.failed:
-        yield element("p", "No job has failed, or all were given back.", class_="empty")
+        yield nothing("No job has failed, or all were given back.", is_partial=view.is_failed_count_partial)
         return
     path = address("groups", view.group, "redrive")
     yield element(
@@ -351,15 +411,18 @@ def _failed_row(job: FailedJob, path: str, *, can_change: bool) -> Html:
             "summary",
             element("span", time_element(job.failed_ms), class_="time"),
             element("span", count_text(job.deliveries, "attempt"), class_="place"),
-            element("span", short_text(job.key, UNKNOWN), class_="key", title="key"),
+            element("span", short_text(job.key, NONE) if job.has_copy else NONE, class_="key", title="key"),
             element("span", job.reason or "no reason", class_="value"),
         ),
         element(
             "div",
             element("p", job.reason),
             element("p", element("a", f"{job.topic}, {job.partition}:{job.offset}", href=origin)),
-            element("h3", "Value"),
-            content_text(job.value),
+            join(element("h3", "Value"), content_text(job.value))
+            if job.has_copy
+            else element(
+                "p", "The dead letter has no copy of the key and value. The link leads to the original.", class_="quiet"
+            ),
             button("Give back", path, letter=job.letter) if can_change else None,
             class_="message",
         ),

@@ -20,8 +20,8 @@ from millstream.protocol.messages.share_groups import (
 ALTER_OFFSETS_VERSION = 0
 
 
-async def share_offsets(peer: PeerConnection, group: str, members: int) -> GroupOffsets:
-    """The offsets of a share group.
+async def share_offsets(peer: PeerConnection, group: str, members: int) -> tuple[GroupOffsets, bool]:
+    """The offsets of a share group, and whether those of all its partitions could be read.
 
     `peer` coordinates the group. Leaves out topics that the visitor may not see. Raises PeerUnreachable."""
     response = await peer.send(
@@ -30,7 +30,9 @@ async def share_offsets(peer: PeerConnection, group: str, members: int) -> Group
         version=DESCRIBE_OFFSETS_VERSION,
         timeout_ms=TIMEOUT_MS,
     )
-    return with_offsets(GroupOffsets(group, members, {}, is_shared=True), response.groups[0].topics)
+    [described] = response.groups
+    has_failed = described.error_code or any(each.error_code for topic in described.topics for each in topic.partitions)
+    return with_offsets(GroupOffsets(group, members, {}, is_shared=True), described.topics), not has_failed
 
 
 def alter_request(group: str, offsets: Mapping[str, Mapping[int, int]]) -> AlterShareGroupOffsetsRequest:

@@ -14,7 +14,7 @@ from millstream.broker.extensions.console.messages.messages import Message, Mess
 from millstream.broker.extensions.console.messages.positions import positions_text
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
-    UNKNOWN,
+    NONE,
     action,
     labelled,
     number_field,
@@ -297,7 +297,7 @@ def message_row(topic: str, message: Message, query: MessageQuery) -> Html:
             "summary",
             element("span", time_element(message.timestamp_ms), class_="time"),
             element("span", f"{message.partition}:{message.offset}", class_="place", title="partition:offset"),
-            element("span", short_text(message.key, UNKNOWN), class_="key", title="key"),
+            element("span", short_text(message.key, NONE), class_="key", title="key"),
             _preview(message, None if state is None else element("span", state, class_="state", title=meaning)),
         ),
         element(
@@ -328,7 +328,7 @@ def _preview(message: Message, state: Html | None) -> Html:
         kind = "null" if message.value.text is None else "value"
         return element("span", state, short_text(message.value, "null"), class_=kind)
     cells = [
-        element("span", None if place else state, UNKNOWN if text is None else text or "(empty)", data_name=path)
+        element("span", None if place else state, NONE if text is None else text or "(empty)", data_name=path)
         for place, (path, text) in enumerate(message.fields.items())
     ]
     return element("span", *cells, class_="value chosen")

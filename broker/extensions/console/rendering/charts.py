@@ -5,20 +5,23 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from millstream.broker.extensions.console.rendering.html import Html, element
-from millstream.broker.extensions.console.rendering.layout import duration
+from millstream.broker.extensions.console.rendering.layout import UNKNOWN, duration
 
 WIDTH, HEIGHT = 300, 60
 
 
-def chart(title: str, times_s: Sequence[float], values: Sequence[float], text: Callable[[float], str]) -> Html:
-    """A line chart of `values` over `times_s`. The y axis begins at 0. `text` formats a value for the labels."""
-    top = max(values, default=0)
-    last = text(values[-1]) if values else ""
+def chart(title: str, times_s: Sequence[float], values: Sequence[float | None], text: Callable[[float], str]) -> Html:
+    """A line chart of `values` over `times_s`, without those that are unknown.
+
+    The y axis begins at 0. `text` formats a value for the labels."""
+    top = max(filter(None, values), default=0)
+    last = "" if not values else UNKNOWN if values[-1] is None else text(values[-1])
     length_s = times_s[-1] - times_s[0] if times_s else 0
     highest = f"up to {text(top)} in the last {duration(length_s)}"
     points = [
         f"{(time_s - times_s[0]) / (length_s or 1) * WIDTH:.1f},{HEIGHT - value / (top or 1) * (HEIGHT - 4) - 2:.1f}"
         for time_s, value in zip(times_s, values, strict=True)
+        if value is not None
     ]
     line = element(
         "svg",

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+import hashlib
+import json
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from http import HTTPStatus
 
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
-from millstream.broker.extensions.console.topics.retention import UNLIMITED
-from millstream.broker.text import duration_text, plain_text, size_text
+from millstream.broker.text import count_text, duration_text, size_text
 
 NAVIGATION = (
     ("Overview", ""),
@@ -19,13 +21,20 @@ NAVIGATION = (
     ("Mirrors", "mirrors"),
     ("Access", "access"),
 )
-UNKNOWN = "–"
+UNKNOWN, NONE = "unknown", "–"
+OFFSETS_MEANING = element(
+    "small",
+    "messages and gaps",
+    title="Each message has an offset. So have transaction markers and compacted messages.",
+)
 # The hidden field by which the forms of pages differ from the requests of programs. See confirmation.py.
 SHOWN = "shown"
 # How often a page with changing numbers loads them again.
 REFRESH_S = 5
 # The most partitions in a drop-down list. If a topic has more, the user types the partition number instead.
 PARTITIONS_LISTED = 100
+# A retention time or size of at least this value counts as unlimited, like -1.
+UNLIMITED = 2**62
 
 
 def page(title: str, *content: object, section: str | None = None, searched: str = "") -> Html:
@@ -76,42 +85,49 @@ def page(title: str, *content: object, section: str | None = None, searched: str
 
 
 _DOCTYPE = Html("<!doctype html>\n")
-_MAIN = '<main id="content">'
+_HEADER_END, _MAIN = "</header>", '<main id="content">'
 
 
-def with_warnings(whole: Html, warnings: Sequence[str]) -> Html:
-    """A result of `page`, with these sentences above its content."""
-    notices = join(*[element("p", each, class_="notice", role="status") for each in warnings])
-    return Html(whole.replace(_MAIN, _MAIN + notices, 1)) if warnings else whole
+def completed(whole: Html, user: str | None, warnings: Sequence[str] = ()) -> Html:
+    """A result of `page`, with the name of the signed-in user, and with these sentences above its content."""
+    name = None if user is None else element("span", "Signed in as ", element("strong", spaced(user)), class_="user")
+    notices = join(*[element("p", with_code(each), class_="notice", role="status") for each in warnings])
+    return Html(whole.replace(_HEADER_END + _MAIN, join(name) + _HEADER_END + _MAIN + notices, 1))
 
 
-ERROR_TITLES = {HTTPStatus.NOT_FOUND: "Not found", HTTPStatus.UNAUTHORIZED: "Log in"}
+ERROR_TITLES = {HTTPStatus.NOT_FOUND: "Not found", HTTPStatus.UNAUTHORIZED: "Log in", HTTPStatus.OK: "No change"}
 
 
 def error_page(reason: str, path: Sequence[str], status: HTTPStatus) -> Html:
-    """The page for a failed request.
-
-    `path` is that of the failed request. The link "Back" leads to its parent, such as the topic or the list of
-    topics."""
+    """The page for a failed request to `path`."""
     title = ERROR_TITLES.get(status, "Not possible")
-    is_part_of_item = len(path) > 2 and path[0] not in ("access", "connect")
-    if path[0] == "nodes" and not is_part_of_item:
-        # Link to the overview, which has the list of nodes.
-        path = ("",)
+    link = element("a", "Try again" if status is HTTPStatus.UNAUTHORIZED else "Back", href=parent_of(path))
+    return page(title, element("h1", title), problems([as_sentence(reason)]), element("p", link), section=path[0])
+
+
+def parent_of(path: Sequence[str]) -> str:
+    """The address of the item or list to which `path` belongs, such as the topic or the list of topics."""
+    if len(path) > 2 and path[0] not in ("access", "connect"):
+        return address(*path[:2])
+    # The overview has the list of nodes.
+    return "/" if path[0] == "nodes" else address(path[0])
+
+
+def inner_page(title: str, content: Html, back: str) -> Html:
+    """A page that belongs to the one at the address `back`."""
     return page(
-        title,
-        element("h1", title),
-        element("p", as_sentence(reason), class_="problem"),
-        element(
-            "p",
-            element(
-                "a",
-                "Try again" if status is HTTPStatus.UNAUTHORIZED else "Back",
-                href=address(*path[: 2 if is_part_of_item else 1]),
-            ),
-        ),
-        section=path[0],
+        title, element("p", element("a", "Back", href=back), class_="path"), content, section=back.split("/")[1]
     )
+
+
+def problems(notes: Iterable[str]) -> Html:
+    return join(*[element("p", with_code(note), class_="problem") for note in notes])
+
+
+def with_code(sentence: str) -> Html:
+    """A sentence in which backticks enclose commands."""
+    parts = re.split("`([^`]+)`", sentence)
+    return join(*[element("code", part) if place % 2 else part for place, part in enumerate(parts)])
 
 
 def as_sentence(reason: str) -> str:
@@ -175,12 +191,20 @@ def filter_field(text: str, label: str) -> Html:
     )
 
 
-def found_line(shown: int, found: int, noun: str) -> Html:
-    if shown < found:
+def found_line(shown: int, found: int, noun: str, notes: Sequence[str] = ()) -> Html:
+    """How many items a list has. `notes` say which parts of the list could not be read."""
+    if notes:
+        text = f"At least {count_text(found, noun)}" if found else f"The number of {noun}s is unknown"
+    elif shown < found:
         text = f"The first {shown:,} of {found:,} {noun}s. Filter to see others."
     else:
-        text = f"{found:,} {noun}{'' if found == 1 else 's'}"
+        text = count_text(found, noun)
     return element("p", text, class_="quiet", role="status", id="found")
+
+
+def nothing(text: str, *, is_partial: bool) -> Html:
+    """What stands in place of an empty list. With `is_partial`, some of it could not be read."""
+    return element("p", "Nothing was found in the part that could be read." if is_partial else text, class_="empty")
 
 
 def no_topics() -> Html:
@@ -213,21 +237,22 @@ def number_field(name: str, **attributes: object) -> Html:
     )
 
 
-def form(address: str, *fields: object, button: str, is_dangerous: bool = False) -> Html:
-    """A form that changes something."""
+def form(address: str, *fields: object, button: str, present: Mapping[str, str] | None = None) -> Html:
+    """A form that changes something. If it opens with `present` values, these must be those of all its fields."""
     return element(
         "form",
+        *hidden_fields({SHOWN: "" if present is None else fingerprint(present)}),
         *fields,
-        element("button", button, class_="dangerous" if is_dangerous else None),
+        element("button", button),
         method="post",
         action=address,
         class_="fields",
     )
 
 
-def action(title: str, address: str, *fields: object, button: str, is_dangerous: bool = False) -> Html:
+def action(title: str, address: str, *fields: object, button: str, present: Mapping[str, str] | None = None) -> Html:
     """A form that opens when one clicks its title."""
-    content = form(address, *fields, button=button, is_dangerous=is_dangerous)
+    content = form(address, *fields, button=button, present=present)
     return element("details", element("summary", title), content, class_="action")
 
 
@@ -235,22 +260,22 @@ def hidden_fields(fields: Mapping[str, object]) -> list[Html]:
     return [element("input", type="hidden", name=name, value=value) for name, value in fields.items()]
 
 
-def button(text: str, address: str, **fields: object) -> Html:
-    """A button that posts `fields` to `address` when it is clicked, without a confirmation."""
+def fingerprint(content: object) -> str:
+    """A short text that is equal for equal JSON. Line breaks count as the same, because browsers convert them."""
+    text = json.dumps(content, sort_keys=True).replace("\\r\\n", "\\n")
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
+
+
+def button(text: str, address: str, kind: str = "", /, **fields: object) -> Html:
+    """A button that posts `fields` to `address`. If that loses something, the node answers with a confirmation."""
+    sender = element("button", text, class_=f"small {kind}".strip())
     return element(
-        "form", *hidden_fields(fields), element("button", text, class_="small"), method="post", action=address
+        "form", *hidden_fields({SHOWN: "", **fields}), sender, method="post", action=address, class_="single"
     )
 
 
-def confirmation(name: str) -> Html:
-    """The field in which the user types `name` to confirm a change that cannot be undone. See `require_name`."""
-    return labelled("Type the name to confirm", text_field("confirm", required=True, placeholder=plain_text(name)))
-
-
-def deletion(title: str, address: str, name: str, /, *explanation: object, **hidden: object) -> Html:
-    """A form that deletes something after the user has typed its `name`. `hidden` are hidden fields of the form."""
-    fields = (*explanation, *hidden_fields(hidden), confirmation(name))
-    return action(title, address, *fields, button="Delete", is_dangerous=True)
+def deletion(text: str, address: str, /, **fields: object) -> Html:
+    return button(f"{text}…", address, "dangerous", **fields)
 
 
 def partition_field(count: int, default: str, chosen: str = "") -> Html:
@@ -269,8 +294,18 @@ def select(name: str, options: Iterable[tuple[str, str]], chosen: str, *, label:
     )
 
 
+def spaced(name: str) -> str:
+    """The name, quoted if it begins or ends with a space. Nobody would see that space otherwise."""
+    return name if name == name.strip() else f'"{name}"'
+
+
 def number(value: int | None) -> str:
     return UNKNOWN if value is None else f"{value:,}"
+
+
+def at_least(known: int, *, is_complete: bool, text: Callable[[int], str] = number) -> str:
+    """A sum of which only some parts may be known."""
+    return text(known) if is_complete else f"at least {text(known)}" if known else UNKNOWN
 
 
 def duration(seconds: float | None) -> str:
@@ -291,6 +326,6 @@ def setting_texts(name: str, *values: str | None) -> list[Html]:
                 meaning = duration(int(value) / 1000)
             elif name.endswith(".bytes"):
                 meaning = size(int(value))
-        text = UNKNOWN if value is None else value or "(empty)"
+        text = NONE if value is None else value or "(empty)"
         texts.append(join(text, None if meaning is None else element("span", f" {meaning}", class_="meaning")))
     return texts

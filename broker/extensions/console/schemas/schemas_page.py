@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from millstream.broker.extensions.console.messages.contents import indent
 from millstream.broker.extensions.console.rendering.html import Html, element
-from millstream.broker.extensions.console.rendering.layout import filter_field, found_line, page, table
+from millstream.broker.extensions.console.rendering.layout import filter_field, found_line, nothing, page, table
 from millstream.broker.extensions.console.schemas.subject_page import registration, subject_link
 from millstream.broker.extensions.schemas.values.schemas import AskRegistry
 from millstream.broker.network.http import HttpError
@@ -63,10 +63,9 @@ def schemas_page(view: SubjectList, text: str, *, can_change: bool) -> Html:
         return page("Schemas", element("h1", "Schemas"), element("p", reason, class_="empty"), section="schemas")
     if view.subjects:
         results = table(("Subject", "Type", "#Version", "#Id", "Schema"), map(_row, view.subjects))
-    elif text:
-        results = element("p", "No subject has this text in its name.", class_="empty")
     else:
-        results = element("p", "There are no schemas yet.", class_="empty")
+        reason = "No subject has this text in its name." if text else "There are no schemas yet."
+        results = nothing(reason, is_partial=bool(view.found))
     return page(
         "Schemas",
         element("h1", "Schemas"),

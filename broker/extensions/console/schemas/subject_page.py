@@ -8,15 +8,25 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from urllib.parse import quote
 
-from millstream.broker.extensions.console.confirmation import require_name
+from millstream.broker.extensions.console.confirmation import Effect, Unchanged, confirm, is_from_page, require_name
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.contents import indent
 from millstream.broker.extensions.console.parameters import whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
-from millstream.broker.extensions.console.rendering.layout import action, deletion, labelled, page, select, text_field
+from millstream.broker.extensions.console.rendering.layout import (
+    action,
+    deletion,
+    labelled,
+    page,
+    select,
+    spaced,
+    text_field,
+)
 from millstream.broker.extensions.console.schemas.schema_refusals import TYPES, explain_refusal
 from millstream.broker.extensions.schemas.values.schemas import AskRegistry
+from millstream.broker.metadata import name_some
 from millstream.broker.network.http import HttpError
+from millstream.broker.text import count_text
 
 LEVELS = ("BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE")
 # The most pairs of lines that the diff of two versions compares. If it would need more, everything between the first
@@ -68,7 +78,9 @@ async def subject_versions(ask: AskRegistry | None, subject: str, parameters: Ma
     right = whole_number(parameters, "right") or versions[-1]
     earlier = [each for each in versions if each < right]
     left = whole_number(parameters, "left") or (earlier[-1] if earlier else None)
-    config = await ask(f"/config/{quote(subject, safe='')}", "defaultToGlobal=true") or {}
+    config = await ask(f"/config/{quote(subject, safe='')}", "defaultToGlobal=true")
+    if config is None:
+        raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "the schema registry did not answer")
     older = None if left is None else await view(left)
     return SubjectVersions(subject, versions, older, await view(right), config.get("compatibilityLevel", ""))
 
@@ -83,13 +95,21 @@ async def register(visitor: Visitor, form: Mapping[str, str]) -> str:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} is missing")
     subject, kind = form["subject"], form.get("type") or "AVRO"
     content = {"schema": form["schema"].replace("\r\n", "\n"), "schemaType": kind}
+    path = f"/subjects/{quote(subject, safe='')}/versions"
+    versions = await call_registry(path, "")
+    if subject != subject.strip() and not versions:
+        raise HttpError(
+            HTTPStatus.BAD_REQUEST, "the subject begins or ends with a space, so it would look like another one"
+        )
     try:
-        await call_registry(f"/subjects/{quote(subject, safe='')}/versions", "", json.dumps(content).encode())
+        await call_registry(path, "", json.dumps(content).encode())
     except HttpError as error:
         reason = str(error)
         if error.status == HTTPStatus.CONFLICT:
             reason = await explain_refusal(call_registry, subject, kind, content["schema"], reason)
         raise HttpError(error.status, f"the schema was not registered: {reason}") from None
+    if is_from_page(form) and versions and versions == await call_registry(path, ""):
+        raise Unchanged(f"{subject} has this schema already")
     return subject
 
 
@@ -99,12 +119,31 @@ async def change_subject(visitor: Visitor, subject: str, what: str, form: Mappin
     if call_registry is None or what not in ("compatibility", "delete"):
         raise HttpError(HTTPStatus.NOT_FOUND, "nothing can be changed here")
     name = quote(subject, safe="")
+    if is_from_page(form):
+        present = await subject_versions(visitor.registry_to_read(), subject, {})
+        if form.get("level") == present.compatibility:
+            raise Unchanged(f"the level is {present.compatibility} already")
+        confirm(form, _deletion_effect(present) if what == "delete" else None)
     if what == "delete":
         require_name(form, subject)
         await call_registry(f"/subjects/{name}", "", method="DELETE")
     else:
         body = json.dumps({"compatibility": form.get("level", "")}).encode()
         await call_registry(f"/config/{name}", "", body, "PUT")
+
+
+def _deletion_effect(view: SubjectVersions) -> Effect:
+    return Effect(
+        title=f"Delete the subject {view.subject}",
+        button="Delete",
+        losses=[
+            f"It loses {count_text(len(view.versions), 'version')}: {name_some([*map(str, view.versions)])}.",
+            "Producers that look up their schema fail. The next schema is not checked against these versions, so "
+            "consumers may be unable to read its messages. Stored messages stay readable.",
+        ],
+        basis=view.versions,
+        name=view.subject,
+    )
 
 
 def registration(subject: str = "", kind: str = "AVRO", text: str = "") -> Html:
@@ -118,6 +157,7 @@ def registration(subject: str = "", kind: str = "AVRO", text: str = "") -> Html:
         labelled("Type", select("type", TYPES.items(), kind)),
         labelled("Schema", element("textarea", text, name="schema", rows=min(text.count("\n") + 4, 24), required=True)),
         button="Check and register",
+        present={"subject": subject, "type": kind, "schema": text} if subject else None,
     )
 
 
@@ -151,7 +191,7 @@ def subject_page(view: SubjectVersions, *, can_change: bool) -> Html:
     return page(
         view.subject,
         element("p", element("a", "Schemas", href="/schemas"), class_="path"),
-        element("h1", view.subject),
+        element("h1", spaced(view.subject)),
         comparison,
         compared,
         registration(view.subject, right.type, text) if can_change and len(text) <= CHARACTERS_MAX else None,
@@ -168,8 +208,9 @@ def _changes(view: SubjectVersions) -> Iterable[Html]:
         element("p", "What a new version is compared with, and in which direction.", class_="quiet"),
         labelled("Level", select("level", [(level, level) for level in LEVELS], view.compatibility)),
         button="Change",
+        present={"level": view.compatibility},
     )
-    yield deletion(f"Delete {view.subject}", f"{path}/delete", view.subject)
+    yield deletion(f"Delete {view.subject}", f"{path}/delete")
 
 
 def _about(each: VersionView) -> str:
@@ -261,4 +302,4 @@ def _marked(tag: str, lines: Sequence[str], kept: set[int], folds: Iterable[tupl
 
 
 def subject_link(subject: str) -> Html:
-    return element("a", subject, href=address("schemas", subject))
+    return element("a", spaced(subject), href=address("schemas", subject))

@@ -12,22 +12,27 @@ from typing import Annotated
 import msgspec
 
 from millstream.broker.client.offsets import found_or_end
-from millstream.broker.extensions.console.confirmation import require_name
+from millstream.broker.extensions.console.confirmation import (
+    Effect,
+    Unchanged,
+    confirm,
+    is_from_page,
+    preview_page,
+    require_name,
+)
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.parameters import OFFSET_MAX, milliseconds, unused_field, whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import (
-    confirmation,
     labelled,
     number,
     number_field,
-    page,
     select,
     table,
 )
 from millstream.broker.extensions.console.rendering.times import time_field
-from millstream.broker.extensions.console.topics.topic_actions import INT32_MAX
+from millstream.broker.extensions.console.topics.topic_actions import INT32_MAX, state_loss
 from millstream.broker.metadata import TopicImage, name_some
 from millstream.broker.network.http import HttpError
 from millstream.broker.text import count_text
@@ -96,27 +101,27 @@ async def plan_deletion(visitor: Visitor, topic: TopicImage, parameters: Mapping
         client.close()
     if before is Before.OFFSET:
         _require_within(topic, dict.fromkeys(ends, limit or 0), ends)
-    lost = []
-    for partition, end in sorted(ends.items()):
-        wanted = end
-        if before is Before.OFFSET:
-            wanted = limit or 0
-        elif before is Before.TIME:
-            if partition not in at_time:
-                continue
-            wanted = found_or_end(at_time[partition], end)
-        if wanted > starts[partition]:
-            lost.append(LostRecords(partition, starts[partition], wanted))
+    wanted = dict.fromkeys(ends, limit or 0) if before is Before.OFFSET else ends
+    if before is Before.TIME:
+        wanted = {partition: found_or_end(offset, ends[partition]) for partition, offset in at_time.items()}
+    return _plan(topic, starts, ends, wanted, client.notes)
+
+
+def _plan(
+    topic: TopicImage, starts: Mapping[int, int], ends: Mapping[int, int], wanted: Mapping[int, int], notes: list[str]
+) -> DeletionPlan:
+    lost = [
+        LostRecords(each, start, wanted[each]) for each, start in sorted(starts.items()) if wanted.get(each, 0) > start
+    ]
     emptied = [each.partition for each in lost if each.before == ends[each.partition]]
-    kept = [partition for partition, end in ends.items() if end > starts[partition] and partition not in emptied]
+    kept = [each for each, end in ends.items() if end > starts.get(each, 0) and each not in emptied]
     is_everything = bool(emptied) and not kept and len(ends) == len(topic.partitions)
-    return DeletionPlan(topic.name, lost, client.notes, emptied, is_everything)
+    return DeletionPlan(topic.name, lost, notes, emptied, is_everything)
 
 
 async def delete_records(visitor: Visitor, topic: TopicImage, form: Mapping[str, str]) -> None:
     """Delete the records before the offsets of a plan. The field `offsets` is JSON: {"0": 120, "1": 99}."""
     _require_deletion(visitor, topic)
-    require_name(form, topic.name)
     try:
         offsets = msgspec.json.decode(form.get("offsets", ""), type=dict[Partition, Offset])
     except msgspec.DecodeError as error:
@@ -128,6 +133,12 @@ async def delete_records(visitor: Visitor, topic: TopicImage, form: Mapping[str,
     try:
         ends = await client.offsets(offsets, LATEST)
         _require_within(topic, offsets, ends)
+        if is_from_page(form):
+            plan = _plan(topic, await client.offsets(ends, EARLIEST), ends, offsets, client.notes)
+            if not plan.lost and not plan.notes:
+                raise Unchanged("these messages are deleted already")
+            confirm(form, _effect(plan, topic, offsets))
+        require_name(form, topic.name)
         # Partitions whose end offset is unknown are skipped. `client.notes` reports them below.
         await client.delete_records({partition: offsets[partition] for partition in ends})
     finally:
@@ -176,49 +187,38 @@ def deletion_form(topic: str, partition_field: Html) -> Html:
     )
 
 
-def deletion_page(plan: DeletionPlan) -> Html:
+def deletion_page(plan: DeletionPlan, topic: TopicImage) -> Html:
+    offsets = {each.partition: each.before for each in plan.lost}
+    target = address("topics", topic.name, "deletion") if offsets else None
+    fields = {"offsets": json.dumps(offsets)}
+    return preview_page(_effect(plan, topic, offsets), target, fields, address("topics", topic.name))
+
+
+def _effect(plan: DeletionPlan, topic: TopicImage, offsets: Mapping[int, int]) -> Effect:
+    """The `offsets` fix which records are lost, so later ones do not change the effect."""
     count = sum(each.before - each.first for each in plan.lost)
-    messages = count_text(count, "message")
-    offsets = json.dumps({str(each.partition): each.before for each in plan.lost})
-    name = plan.topic
-    if plan.lost:
-        content = [
-            element("p", f"{_loss(plan, messages)} Nobody can restore them.", class_="problem"),
-            element(
-                "form",
-                element("input", type="hidden", name="offsets", value=offsets),
-                confirmation(name),
-                element("button", f"Delete {messages}", class_="dangerous"),
-                element("a", "Cancel", href=address("topics", name), class_="button"),
-                method="post",
-                action=address("topics", name, "deletion"),
-                class_="bar",
-            ),
-            table(
-                ("Partition", "#Messages", "#First one", "#Last one"),
-                [
-                    (each.partition, number(each.before - each.first), number(each.first), number(each.before - 1))
-                    for each in plan.lost
-                ],
-            ),
-        ]
-    else:
-        content = [element("p", "There are no such messages, so nothing would be deleted.", class_="empty")]
-    return page(
-        "Delete messages",
-        element("p", element("a", name, href=address("topics", name)), class_="path"),
-        element("h1", "Delete messages"),
-        *[element("p", note, class_="problem") for note in plan.notes],
-        *content,
-        section="topics",
+    rows = [
+        (each.partition, number(each.before - each.first), number(each.first), number(each.before - 1))
+        for each in plan.lost
+    ]
+    return Effect(
+        title=f"Delete messages of {plan.topic}",
+        button="Delete the messages",
+        losses=["Nobody can restore deleted messages.", *state_loss(plan.topic)] if rows else [],
+        basis=[topic.topic_id.hex(), offsets],
+        counts=[_loss(plan, count) if rows else "No such messages were found, so nothing would be deleted."],
+        amount=count,
+        notes=plan.notes,
+        details=table(("Partition", "#Offsets", "#First one", "#Last one"), rows) if rows else None,
+        name=plan.topic,
     )
 
 
-def _loss(plan: DeletionPlan, messages: str) -> str:
-    amount = f"{messages} in {count_text(len(plan.lost), 'partition')}"
+def _loss(plan: DeletionPlan, count: int) -> str:
+    amount = f"{count_text(count, 'offset')} in {count_text(len(plan.lost), 'partition')}"
     if plan.is_everything:
         return f"{plan.topic} will lose all of its messages: {amount}."
     if not plan.emptied:
-        return f"{plan.topic} will lose {amount}."
+        return f"{plan.topic} will lose the messages of {amount}."
     which = f"partition{'s' if len(plan.emptied) > 1 else ''} {name_some([str(each) for each in plan.emptied])}"
-    return f"{plan.topic} will lose {amount}, including all messages of {which}."
+    return f"{plan.topic} will lose the messages of {amount}, including all messages of {which}."

@@ -6,9 +6,7 @@ import math
 from dataclasses import dataclass
 
 from millstream.broker.extensions.console.gateway.visitor import Visitor
-
-# A retention time or size of at least this value counts as unlimited, like -1.
-UNLIMITED = 2**62
+from millstream.broker.extensions.console.rendering.layout import UNLIMITED
 
 
 @dataclass(frozen=True, slots=True)

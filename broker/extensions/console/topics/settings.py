@@ -3,29 +3,58 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from http import HTTPStatus
 from typing import TypeVar
 
 from millstream.broker.amounts import plain_duration
 from millstream.broker.extensions.console.cluster.cluster_views import SettingView
+from millstream.broker.extensions.console.confirmation import Form, Unchanged
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.rendering.html import Html, element
-from millstream.broker.extensions.console.rendering.layout import table
+from millstream.broker.extensions.console.rendering.layout import action, fingerprint, labelled, table, text_field
+from millstream.broker.network.http import HttpError
 from millstream.protocol.config_numbers import AlterOperation, ResourceType
 from millstream.protocol.messages.configs import AlterableConfig, AlterConfigsResource, IncrementalAlterConfigsRequest
+
+DEFAULT_BUTTON = "Use the default"
 
 S = TypeVar("S", bound=SettingView)
 
 
-async def change_setting(visitor: Visitor, kind: ResourceType, resource: str, form: Mapping[str, str]) -> None:
-    """Change one setting from a form. The fields are `name` and `value`. Without a value, the default applies again.
+@dataclass(frozen=True, slots=True)
+class SettingChange:
+    """The change of one setting of a resource. Without a `value`, the default applies again."""
 
-    The broker gets the value as it was typed, except that a duration such as `7d` becomes a number."""
-    value = plain_duration(form.get("name", ""), form.get("value", ""))
-    operation = AlterOperation.SET if value.strip() else AlterOperation.DELETE
-    change = AlterableConfig(name=form.get("name", "").strip(), config_operation=operation, value=value)
-    changed = AlterConfigsResource(resource_type=kind, resource_name=resource, configs=[change])
-    response = await visitor.call(IncrementalAlterConfigsRequest(resources=[changed]))
-    check(response.responses[0])
+    kind: ResourceType
+    resource: str
+    name: str
+    value: str | None
+
+    @classmethod
+    def of(cls, kind: ResourceType, resource: str, form: Form) -> SettingChange:
+        """The fields are `name` and `value`, which stays as it was typed, except for a duration such as `7d`."""
+        name, value = form.get("name", "").strip(), form.get("value")
+        if value is not None and not value.strip():
+            reason = f'type a value. To remove the setting, choose "{DEFAULT_BUTTON}", or leave out the field value'
+            raise HttpError(HTTPStatus.BAD_REQUEST, reason)
+        return cls(kind, resource, name, value and plain_duration(name, value))
+
+    def applied_to(self, own: Mapping[str, str]) -> dict[str, str]:
+        """The resource's `own` settings after the change. Raises Unchanged."""
+        after = {name: text for name, text in own.items() if name != self.name}
+        if self.value is not None:
+            after[self.name] = self.value.strip()
+        if after == own:
+            raise Unchanged(f"{self.name} has this value already")
+        return after
+
+    async def send(self, visitor: Visitor, *, validate_only: bool = False) -> None:
+        operation = AlterOperation.DELETE if self.value is None else AlterOperation.SET
+        change = AlterableConfig(name=self.name, config_operation=operation, value=self.value)
+        changed = AlterConfigsResource(resource_type=self.kind, resource_name=self.resource, configs=[change])
+        response = await visitor.call(IncrementalAlterConfigsRequest(resources=[changed], validate_only=validate_only))
+        check(response.responses[0])
 
 
 def settings_section(
@@ -45,4 +74,23 @@ def settings_section(
         ),
         change,
         id="settings",
+    )
+
+
+def setting_form(target: str, values: Mapping[str, str], *more: Html, others: Form | None = None) -> Html:
+    """The form that changes one of the settings in `values`. `others` are the first values of the fields in `more`."""
+    opened = [{"name": name, "value": value, **(others or {})} for name, value in values.items()]
+    # console.js copies the data of the chosen option into the fields.
+    options = [
+        element("option", each["name"], value=each["name"], data_value=each["value"], data_shown=fingerprint(each))
+        for each in opened
+    ]
+    return action(
+        "Change a setting",
+        target,
+        labelled("Setting", element("select", *options, name="name", autocomplete="off")),
+        labelled("Value", text_field("value", value=opened[0]["value"])),
+        *more,
+        button="Change",
+        present=opened[0],
     )

@@ -25,10 +25,13 @@ from millstream.broker.extensions.console.messages.message_section import messag
 from millstream.broker.extensions.console.messages.messages import MessageQuery, Messages
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
+    NONE,
+    OFFSETS_MEANING,
     PARTITIONS_LISTED,
     REFRESH_S,
     UNKNOWN,
     action,
+    button,
     cells,
     deletion,
     duration,
@@ -37,11 +40,12 @@ from millstream.broker.extensions.console.rendering.layout import (
     found_line,
     labelled,
     no_topics,
+    nothing,
     number,
     page,
     partition_field,
+    problems,
     scrollable,
-    select,
     setting_texts,
     size,
     table,
@@ -51,9 +55,10 @@ from millstream.broker.extensions.console.rendering.layout import (
 from millstream.broker.extensions.console.topics.duplicates import duplicate_form, progress_section
 from millstream.broker.extensions.console.topics.record_deletion import deletion_form
 from millstream.broker.extensions.console.topics.retention import Retention
-from millstream.broker.extensions.console.topics.settings import settings_section
+from millstream.broker.extensions.console.topics.settings import DEFAULT_BUTTON, setting_form, settings_section
 
 PERMISSIONS_MAX = 100
+COLUMNS = {key: "Offsets" if key == "records" else key.capitalize() for key in SORT_KEYS}
 
 
 def topics_page(view: TopicList, query: TopicQuery, *, can_change: bool) -> Html:
@@ -67,12 +72,12 @@ def topics_page(view: TopicList, query: TopicQuery, *, can_change: bool) -> Html
             "topics", filter=text, sort=key, order="desc" if descending else "asc", internal=with_internal and "true"
         )
         order = ("descending" if query.is_descending else "ascending") if is_current else None
-        label = element("a", key.capitalize(), href=link)
+        label = element("a", COLUMNS[key], href=link)
         return element(
             "th", label, scope="col", aria_sort=order, class_=None if key in ("name", "retention") else "number"
         )
 
-    names = [key.capitalize() for key in SORT_KEYS]
+    names = list(COLUMNS.values())
     rows = [element("tr", *cells(_topic_cells(row), {1, 2, 3, 4}, names)) for row in view.topics]
     if rows:
         results = scrollable(
@@ -111,7 +116,7 @@ def topics_page(view: TopicList, query: TopicQuery, *, can_change: bool) -> Html
         found_line(view.found, view.found, "topic"),
         element(
             "div",
-            *[element("p", note, class_="problem") for note in view.notes],
+            problems(view.notes),
             results,
             _other_pages(view, query),
             id="results",
@@ -147,6 +152,7 @@ def _creation() -> Html:
         labelled("Name", topic_name_field("name")),
         labelled("Partitions", text_field("partitions", type="number", min=1, placeholder="default")),
         labelled("Replicas", text_field("replicas", type="number", min=1, placeholder="default")),
+        labelled("Retention", text_field("retention", placeholder="default, 7d, or -1: for ever")),
         labelled(
             "Settings, one in each line",
             element("textarea", name="settings", rows=2, placeholder="cleanup.policy=compact"),
@@ -173,7 +179,7 @@ def _topic_cells(row: TopicRow) -> Sequence[object]:
 
 def _rate_text(records_per_second: float | None) -> str:
     if records_per_second is None:
-        return UNKNOWN
+        return NONE
     if 0 < records_per_second < 10:
         return f"{records_per_second:.1f}/s"
     return f"{records_per_second:,.0f}/s"
@@ -203,7 +209,7 @@ def topic_page(view: TopicDetails, messages: Messages, query: MessageQuery, *, t
         element("h1", row.name),
         progress_section(row.name, view.copying, can_change=can_change) if view.copying else None,
         fact_list(
-            ("Records", number(row.records)),
+            ("Offsets", join(number(row.records), OFFSETS_MEANING)),
             ("Size", size(row.size_bytes)),
             ("Partitions", element("a", number(row.partitions), href="#partitions")),
             ("Groups", element("a", "show", href=address("topics", row.name, "groups"))),
@@ -213,6 +219,7 @@ def topic_page(view: TopicDetails, messages: Messages, query: MessageQuery, *, t
         element(
             "section",
             element("h2", "Partitions"),
+            problems(view.partition_notes),
             _partition_table(view),
             _more_partitions(row) if can_change else None,
             move_form(row.name, row.replicas) if can_change else None,
@@ -222,7 +229,7 @@ def topic_page(view: TopicDetails, messages: Messages, query: MessageQuery, *, t
         _permissions_section(view.permissions),
         duplicate_form(row.name) if can_change else None,
         deletion_form(row.name, partition_field(row.partitions, "All")) if can_change else None,
-        deletion(f"Delete {row.name}", address("topics", row.name, "delete"), row.name) if can_change else None,
+        deletion(f"Delete {row.name}", address("topics", row.name, "delete")) if can_change else None,
         section="topics",
     )
 
@@ -232,8 +239,8 @@ def topic_groups_page(name: str, view: TopicGroups) -> Html:
         f"Groups of {name}",
         element("p", element("a", name, href=address("topics", name)), class_="path"),
         element("h1", "Groups"),
-        *[element("p", note, class_="problem") for note in view.notes],
-        group_lags(view.groups) if view.groups else element("p", "No group reads this topic.", class_="empty"),
+        problems(view.notes),
+        group_lags(view.groups) if view.groups else nothing("No group reads this topic.", is_partial=bool(view.notes)),
         section="topics",
     )
 
@@ -246,13 +253,15 @@ def _changed_count(view: TopicDetails) -> str:
 
 
 def _more_partitions(row: TopicRow) -> Html:
-    least = row.partitions + 1
     return action(
         "Add partitions",
         address("topics", row.name, "partitions"),
-        element("p", "Keys move to other partitions. Partitions cannot be removed.", class_="quiet"),
-        labelled("New number", text_field("partitions", type="number", min=least, value=least, required=True)),
+        labelled(
+            "Number of partitions",
+            text_field("partitions", type="number", min=row.partitions, value=row.partitions, required=True),
+        ),
         button="Add",
+        present={"partitions": str(row.partitions)},
     )
 
 
@@ -300,17 +309,16 @@ def _partition_row(topic: str, partition: PartitionView) -> Sequence[object]:
 
 
 def _settings_section(view: TopicDetails, *, can_change: bool) -> Html:
-    def row(setting: SettingView) -> Sequence[object]:
-        return (
-            element("code", setting.name),
-            *setting_texts(setting.name, setting.value, setting.default),
-        )
+    settings, target = view.settings, address("topics", view.summary.name, "settings")
 
-    columns = ("Setting", "Value", "Default")
-    settings = view.settings
+    def row(setting: SettingView) -> Sequence[object]:
+        removal = button(DEFAULT_BUTTON, target, name=setting.name) if can_change and setting.is_changed else None
+        return element("code", setting.name), *setting_texts(setting.name, setting.value, setting.default), removal
+
     if not settings:
         return element("section", element("h2", "Settings"), element("p", "You may not see them.", class_="empty"))
-    return settings_section(settings, columns, row, _setting_change(view) if can_change else None)
+    change = setting_form(target, {each.name: each.value or "" for each in settings}) if can_change else None
+    return settings_section(settings, ("Setting", "Value", "Default", ""), row, change)
 
 
 def _permissions_section(sentences: list[str] | None) -> Html | None:
@@ -329,15 +337,4 @@ def _permissions_section(sentences: list[str] | None) -> Html | None:
         if sentences
         else element("p", "No permission is about this topic.", class_="empty"),
         element("p", element("a", "All permissions", href="/access"), class_="quiet"),
-    )
-
-
-def _setting_change(view: TopicDetails) -> Html:
-    return action(
-        "Change a setting",
-        address("topics", view.summary.name, "settings"),
-        element("p", "A shorter retention deletes older messages.", class_="quiet"),
-        labelled("Setting", select("name", [(setting.name, setting.name) for setting in view.settings], "")),
-        labelled("Value", text_field("value", placeholder="empty: the default")),
-        button="Change",
     )

@@ -151,6 +151,7 @@ def test_links_and_forms_get_no_warning(url):
 
 @pytest.mark.parametrize("pattern", FORMS)
 def test_permission_is_checked_before_the_fields_are_used(url, pattern):
-    form = {"name": "new", "settings": "no setting"} if pattern == "topics" else {"unknown": ""}
+    naming = {"topics": {"name": "new", "settings": "no setting"}, "transactions/abort": {"topic": KNOWN}}
+    form = naming.get(pattern, {"unknown": ""})
 
     assert ConsoleClient(url, ("observer", PASSWORD)).refusal(f"/{pattern.replace('*', KNOWN)}", form)[0] == 403

@@ -6,14 +6,13 @@ from contextlib import closing
 from http.client import HTTPConnection
 
 import pytest
+from support.failed_jobs import fail_jobs
 from support.processes.console_client import ConsoleClient
 from support.processes.ports import free_ports
-from support.processes.share_consumers import configure_group
 from support.thread_node import NOW_MS, ThreadNode
 from support.waiting import DEADLINE_S, wait_until
 
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
-from millstream.broker.client.producer import Producer
 from millstream.broker.client.share_groups import set_start_offsets
 from millstream.broker.extensions.console.messages.import_partitions import placed
 from millstream.broker.extensions.schemas.values.record_lines import InputRecord
@@ -48,6 +47,7 @@ def orders(node, topic):
 
 
 def test_change_that_cannot_be_undone_needs_the_name(node, console, orders):
+    console.change("/access/users", name=orders, password="password")
     changes = [(f"/{kind}/{orders}/delete", {}) for kind in ("topics", "groups", "schemas")]
     changes += [(f"/mirrors/{orders}", {"action": action}) for action in ("promote", "failover", "recover")]
     changes += [(f"/topics/{orders}/deletion", {"offsets": '{"0": 3}'}), ("/access/users/delete", {"name": orders})]
@@ -175,19 +175,6 @@ def test_nothing_is_sent_when_a_part_of_the_form_is_wrong(node, console, topic):
         assert console.refusal(f"/topics/{topic}/{what}", form)[0] == 400, form
 
     assert node.end_offset(topic) == 0
-
-
-def fail_jobs(node, group, jobs):
-    """Writes a dead letter for each topic and offset. The share group reads the topic with its own name."""
-    node.create(queue := f"dlq.{group}")
-    set_start_offsets(node.client, group, {(group, 0): node.end_offset(group)})
-    configure_group(node.bootstrap, group, errors_deadletterqueue_topic_name=queue)
-    producer = Producer(node.client, queue)
-    for topic, offset in jobs:
-        about = {"topic": topic, "partition": 0, "offset": offset, "group": group, "delivery.count": 5, "message": ""}
-        value = node.read(topic)[offset].encode()
-        producer.add(value, value, [(f"__dlq.errors.{name}", str(each).encode()) for name, each in about.items()])
-    producer.flush()
 
 
 def test_redrive_gives_back_only_the_chosen_jobs_and_each_once(node, console, topic):

@@ -450,7 +450,7 @@ def test_groups_of_a_topic_are_shown_with_their_lag_there(cluster: millstream.Cl
 
     assert (slow["group"], slow["members"], slow["lag"]) == ("read-slow", 0, 6)
     assert slow["lag_seconds"] > 3600
-    assert up_to_date == {"group": "read-up", "members": 0, "lag": 0, "lag_seconds": 0}
+    assert up_to_date == {"group": "read-up", "members": 0, "lag": 0, "known_lag": 0, "lag_seconds": 0}
     assert 'href="/groups/read-slow"' in console.page("/topics/read/groups")
 
 

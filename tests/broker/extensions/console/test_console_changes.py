@@ -39,7 +39,7 @@ def test_topic_is_created_changed_and_deleted(console: ConsoleClient) -> None:
     settings = "cleanup.policy=compact\r\nretention.ms = 1000"
     assert console.change("/topics", name="made", partitions=2, replicas="", settings=settings) == "/topics/made"
     console.change("/topics/made/partitions", partitions=5)
-    console.change("/topics/made/settings", name="retention.ms", value="")
+    console.change("/topics/made/settings", name="retention.ms")
 
     topic = console.view("/topics/made")
     changed = {each["name"]: each["value"] for each in topic["settings"] if each["is_changed"]}
@@ -142,8 +142,8 @@ def test_offsets_are_reset_after_a_preview(cluster: millstream.Cluster, console:
     commit(cluster, "replay", "replayed", 7)
 
     plan = console.view("/groups/replay/reset?to=offset&offset=3")["offsets"]
-    assert plan == [{"topic": "replayed", "partition": 0, "before": 7, "after": 3}]
-    assert "4 messages are read again" in console.page("/groups/replay/reset?to=offset&offset=3")
+    assert plan == [{"topic": "replayed", "partition": 0, "before": 7, "after": 3, "first": 0}]
+    assert "4 offsets read again" in console.page("/groups/replay/reset?to=offset&offset=3")
     assert console.view("/groups/replay")["lag"] == 3
     console.change("/groups/replay/offsets", offsets=json.dumps({"replayed": {"0": 3}}))
     assert console.view("/groups/replay")["lag"] == 7
@@ -163,7 +163,7 @@ def test_group_is_deleted_after_typing_its_name_as_it_is_shown(
     produce(cluster, "odd", 1)
     commit(cluster, "odd\u202ename", "odd", 1)
 
-    assert r'placeholder="odd\u202ename"' in console.page("/groups/odd%E2%80%AEname")
+    assert r'placeholder="odd\u202ename"' in console.submit("/groups/odd%E2%80%AEname/delete").html
     console.change("/groups/odd%E2%80%AEname/delete", confirm=r"odd\u202ename")
     assert console.refusal("/groups/odd%E2%80%AEname")[0] == 404
 
@@ -269,8 +269,8 @@ def test_users_and_quotas_are_changed(console: ConsoleClient) -> None:
         '{"user": "eve"}': 1000,
         '{"client-id": null}': 2000,
     }
-    console.change("/access/quotas", user="eve", quota="producer_byte_rate", value="")
-    console.change("/access/quotas", **{"client-id": "*"}, quota="consumer_byte_rate", value="")
+    console.change("/access/quotas", user="eve", quota="producer_byte_rate")
+    console.change("/access/quotas", **{"client-id": "*"}, quota="consumer_byte_rate")
     assert "type its name" in console.refusal("/access/users/delete", {"name": "eve", "confirm": "adam"})[1]
     console.change("/access/users/delete", name="eve")
     access = console.view("/access")
@@ -286,7 +286,7 @@ def test_reading_counts_towards_the_quota_of_the_visitor(cluster: millstream.Clu
     # This node receives the quota a moment later. One response is allowed then, whatever its size is.
     while not (notes := console.view("/topics/metered")["notes"]):
         pause()
-    console.change("/access/quotas", user="ANONYMOUS", quota="consumer_byte_rate", value="")
+    console.change("/access/quotas", user="ANONYMOUS", quota="consumer_byte_rate")
 
     assert "quota" in notes[0]
 

@@ -19,7 +19,9 @@ from millstream.protocol.messages.groups import DescribedGroup, DescribeGroupsRe
 
 def test_list_of_groups_stays_small_when_each_node_has_many() -> None:
     lag = LagView("orders-of-the-warehouse", 0, 1, 2, 1, 5.0, None)
-    groups = [GroupView(f"group-{number}" * 4, "Empty", 1, [], [lag], 1, 5.0, "classic") for number in range(600)]
+    groups = [
+        GroupView(f"group-{number}" * 4, "Empty", 1, [], [lag], 1, 1, 5.0, "classic", None) for number in range(600)
+    ]
 
     page = groups_page(GroupList(groups), text="")
 
@@ -29,7 +31,7 @@ def test_list_of_groups_stays_small_when_each_node_has_many() -> None:
 
 def test_page_of_a_group_shows_the_partitions_that_lag_most() -> None:
     partitions = [LagView("orders", number, 0, number, number, 1.0, None) for number in range(3000)]
-    group = GroupView("billing", "Empty", 1, [], partitions, 1, 1.0, "classic")
+    group = GroupView("billing", "Empty", 1, [], partitions, 1, 1, 1.0, "classic", None)
 
     page = group_page(group, GroupList([group]), GroupCauses([], (), ()), [], can_change=True)
 

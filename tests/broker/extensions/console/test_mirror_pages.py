@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 from support import waiting
-from support.processes.console_client import ConsoleClient, console_url
+from support.processes.console_client import CHANGED, ConsoleClient, console_url
 
 import millstream
 from millstream.broker.client.mirrors import Event, MirrorStatus, PartitionStatus, Skipped, TopicStatus, Totals
@@ -52,10 +52,10 @@ def test_pages_say_what_failed_and_what_the_copy_lacks() -> None:
 
 @pytest.mark.parametrize("action", ["promote", "failover", "recover"])
 def test_change_that_is_final_needs_the_name_of_the_mirror(action: str) -> None:
-    page = plan_page(MirrorPlan("main", action, ".*", ["orders"], [], []))
+    page = plan_page(MirrorPlan("main", action, ".*", ["orders"], [], [], 0))
 
     assert 'name="confirm"' in page
-    assert 'name="confirm"' not in plan_page(MirrorPlan("main", "pause", ".*", ["orders"], [], []))
+    assert 'name="confirm"' not in plan_page(MirrorPlan("main", "pause", ".*", ["orders"], [], [], 0))
 
 
 @pytest.mark.exhaustive
@@ -91,6 +91,8 @@ def test_mirror_is_shown_paused_and_resumed(tmp_path: Path) -> None:
         for action in ("promote", "failover", "recover"):
             assert "type its name: main" in console.refusal("/mirrors/main", {"action": action})[1]
         assert console.refusal("/mirrors/missing")[0] == 404
+        assert "Copying ends" in console.submit("/mirrors/main", action="failover", confirm="main").text
+        assert console.preview("/mirrors/main/change?action=failover").confirm(confirm="main") == CHANGED
 
 
 def test_page_says_when_it_leaves_out_some_of_what_was_not_copied() -> None:

@@ -7,7 +7,7 @@ import time
 
 import pytest
 from confluent_kafka import Producer
-from support.processes.console_client import ConsoleClient
+from support.processes.console_client import CHANGED, ConsoleClient
 from support.waiting import pause
 
 import millstream
@@ -39,6 +39,19 @@ def test_replicas_move_as_the_preview_says(cluster: millstream.Cluster, console:
     assert console.view("/topics/moved")["partitions"][0]["replicas"] == [2]
 
 
+def test_preview_says_how_many_replicas_are_deleted(cluster, console, topic):
+    cluster.create_topic(topic, partitions=1, replication_factor=3, configs={"min.insync.replicas": "2"})
+
+    shown = console.preview(f"/moves/plan?topic={topic}&replicas=1")
+
+    assert "loses 2 replicas in 1 partition, and keeps 1" in shown.text
+    assert "min.insync.replicas is 2" in shown.text
+    assert "loses 1 replica" in console.submit("/moves", replicas=json.dumps({topic: {0: [1, 2]}})).text
+    assert shown.confirm() == CHANGED
+    while console.view("/moves")["moving"]:
+        pause()
+
+
 def test_wrong_wishes_are_refused_with_what_to_type(console: ConsoleClient) -> None:
     for path, reason in {
         "/moves/plan?topic=missing": "there is no topic missing",
@@ -63,6 +76,7 @@ def test_moves_keep_to_a_limit_that_ends_with_them(cluster: millstream.Cluster, 
 
     moves = console.view("/moves")
     assert ([each["topic"] for each in moves["moving"]], moves["throttle"]) == (["slow"], 1000)
+    assert moves["moving"][0]["copied_bytes"] < 5_000_000 < moves["moving"][0]["bytes"]
     assert "Up to 1.0 KB per second" in console.page("/moves")
     console.change("/moves/limit", throttle=10**9)
     while (moves := console.view("/moves"))["moving"] or moves["throttle"]:

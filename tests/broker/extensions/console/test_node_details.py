@@ -47,8 +47,8 @@ def test_setting_is_changed_for_one_node_and_for_all(console: ConsoleClient) -> 
     while [setting(console, node, name)["value"] for node in (1, 2, 3)] != ["30000", "20000", "30000"]:
         pause()
     assert setting(console, 2, name)["source"] == "broker, at run time"
-    console.change("/nodes/2/settings", name=name, value="")
-    console.change("/nodes/2/settings", name=name, value="", **{"for": "all"})
+    console.change("/nodes/2/settings", name=name)
+    console.change("/nodes/2/settings", name=name, **{"for": "all"})
     while setting(console, 2, name)["is_changed"]:
         pause()
 

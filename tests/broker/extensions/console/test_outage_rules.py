@@ -1,15 +1,18 @@
 """While a node is away, the console drops no replica unasked, and reports the part of a change that has failed."""
 
 import json
+import re
 
 import pytest
-from support.processes.console_client import ConsoleClient
+from support.processes.console_client import CHANGED, ConsoleClient, text_of
 from support.processes.ports import free_ports
 from support.thread_node import ThreadNode
 from support.waiting import wait_until
 
 from millstream.broker.client.offsets import commit_offsets
+from millstream.broker.client.share_groups import set_start_offsets
 from millstream.broker.extensions.console.cluster import move_limits
+from millstream.broker.extensions.console.cluster.move_progress import Remainder
 
 CANCELLED = json.dumps({"split": {1: None}})
 
@@ -19,7 +22,12 @@ def node(tmp_path_factory):
     """Node 1. Node 2 has stopped, with the only replica of split-1 and with one of shared-0."""
     admin_port, port = free_ports(2)
     quorum = {"controller.quorum.voters": f"1@127.0.0.1:{port}", "controller.listener.names": "CONTROLLER"}
-    own = {"admin.port": str(admin_port), "offsets.topic.replication.factor": "1", "min.insync.replicas": "1"}
+    own = {
+        "admin.port": str(admin_port),
+        "offsets.topic.replication.factor": "1",
+        "share.coordinator.state.topic.replication.factor": "1",
+        "min.insync.replicas": "1",
+    }
     first = ThreadNode(tmp_path_factory.mktemp("first"), quorum | own)
     first.settings["listeners"] += f",CONTROLLER://127.0.0.1:{port}"
     with first:
@@ -27,6 +35,7 @@ def node(tmp_path_factory):
             wait_until(lambda: first.client.brokers() == [1, 2])
             first.create("split", "ab", assignment=[[1], [2]])
             first.create("shared", assignment=[[1, 2]])
+            first.create("away", "abc", assignment=[[2]])
         wait_until(lambda: first.client.brokers() == [1])
         yield first
 
@@ -98,3 +107,54 @@ def test_throttle_ends_with_its_move_so_that_replicas_can_catch_up(node, console
 
     wait_until(lambda: not throttles(node))
     assert "nothing to limit" in console.refusal("/moves/limit", {"throttle": 1000})[1]
+
+
+def test_throttle_of_a_move_leaves_other_throttles_as_they_were(node, console, monkeypatch):
+    monkeypatch.setattr(move_limits, "INTERVAL_S", 0.001)
+    own = {"/topics/shared": ("replicas", "*"), "/topics/split": ("replicas", "0:1"), "/nodes/1": ("rate", "77")}
+    for path, (name, value) in own.items():
+        console.change(f"{path}/settings", name=f"leader.replication.throttled.{name}", value=value)
+    console.change("/moves", replicas=json.dumps({"split": {1: [1]}}), throttle=1000)
+    assert "0:1,1:2" in throttles(node)
+
+    console.change("/moves", replicas=CANCELLED)
+
+    wait_until(lambda: throttles(node) == {"*", "0:1", "77"})
+    shown = console.submit("/moves/limit")
+    assert "also their own: shared, split." in shown.text
+    assert (shown.confirm(), throttles(node)) == (CHANGED, set())
+
+
+def test_move_without_its_source_is_stalled(console):
+    console.change("/moves", replicas=json.dumps({"split": {1: [1]}}))
+
+    [move], page = console.view("/moves")["moving"], console.page("/moves")
+    console.change("/moves", replicas=CANCELLED)
+
+    assert (move["bytes"], move["copied_bytes"], move["seconds_left"]) == (None, None, None)
+    assert "unknown stalled The partition has no leader" in text_of(page)
+
+
+def test_time_left_follows_from_the_speed_and_only_a_standstill_is_stalled():
+    remainder = Remainder(0)
+
+    readings = [remainder.add(*each) for each in [(0, 1000), (10, 900), (35, 899), (60, 899), (65, 899)]]
+
+    assert readings[:2] == [(None, ""), (90, "")]
+    assert [stalled for _, stalled in readings[2:]] == ["", "", "It has come no nearer to its end for 30 s."]
+
+
+def test_partition_without_a_leader_counts_as_unknown_and_not_as_zero(node, console):
+    commit_offsets(node.client, "behind", {("away", 0): 0})
+    commit_offsets(node.client, "partly", {("away", 0): 0, ("split", 0): 1})
+    set_start_offsets(node.client, "workers", {("away", 0): 0})
+
+    groups, overview = text_of(console.page("/groups")), text_of(console.page("/"))
+
+    assert "behind Empty 0 unknown unknown" in groups
+    assert "partly Empty 0 at least 1 unknown" in groups
+    assert console.view("/groups/behind")["lag"] is None
+    assert "Waiting unknown" in text_of(console.page("/groups/workers/queue"))
+    assert re.search("Offsets at least .* Size at least .* behind 0 unknown", overview)
+    assert "`" not in overview
+    assert "<code>millstream" in console.page("/")

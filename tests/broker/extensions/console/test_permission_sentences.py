@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from functools import partial
 from itertools import product
 
 import pytest
 
 from millstream.broker.extensions.acl_mistakes import acl_mistake
-from millstream.broker.extensions.console.access.permission_loss import changes_without
+from millstream.broker.extensions.console.access.permission_loss import compare_acls
 from millstream.broker.extensions.console.access.permission_sentences import (
     acls_of,
     sentence_of,
@@ -129,13 +130,30 @@ def test_permission_is_for_an_address_a_network_or_any_host() -> None:
 
 def changes(deleted: str, *others: str, topics: Sequence[str] = (), opens: bool = False) -> list[str]:
     """What changes without the first permission."""
-    entry, rest = acl(deleted), {acl(each) for each in others}
-    before, after = [
-        Authorizer(AuditLog(SystemClock()), super_users=["User:root"], allow_if_no_acl=opens) for _ in range(2)
+    found = compared([deleted, *others], others, topics, opens)
+    return [*found.lost, *found.gained]
+
+
+def compared(before, after, topics=("orders",), opens=False):
+    new_authorizer = partial(Authorizer, AuditLog(SystemClock()), super_users=["User:root"], allow_if_no_acl=opens)
+    return compare_acls(frozenset(map(acl, before)), frozenset(map(acl, after)), new_authorizer, topics)
+
+
+def test_new_permission_names_those_whom_it_locks_out():
+    present = ["alice may read orders", "bob may write to orders from 10.0.0.7", "eve may read payments"]
+
+    assert compared(present, [*present, "everybody may not do everything with orders"]).lost == [
+        "alice can no longer read and see orders",
+        "bob can no longer write to and see orders from 10.0.0.7",
     ]
-    before.update(frozenset({entry, *rest}))
-    after.update(frozenset(rest))
-    return changes_without(entry, before, after, topics)
+    assert compared(present, [*present, "carol may read orders"]).lost == []
+    assert compared([], ["carol may read orders"], opens=True).lost[-1].startswith("everybody can no longer read,")
+
+
+def test_comparison_says_when_it_has_not_examined_all_topics():
+    counts = [compared(["alice may read every topic"], [], [f"t{each}" for each in range(n)]) for n in (10, 1001)]
+
+    assert [each.is_partial for each in counts] == [False, True]
 
 
 def test_deletion_names_what_is_lost_and_what_becomes_possible() -> None:
@@ -147,7 +165,9 @@ def test_deletion_names_what_is_lost_and_what_becomes_possible() -> None:
     ]
     assert changes("alice may read orders*", "everybody may do everything with every topic", topics=topics) == []
     assert changes("alice may not read orders", "alice may read orders*") == ["alice can then read orders"]
-    assert changes("eve may not read orders from 10.0.0.0/8", "eve may read orders") == ["eve can then read orders"]
+    assert changes("eve may not read orders from 10.0.0.0/8", "eve may read orders") == [
+        "eve can then read orders from 10.0.0.0/8"
+    ]
     assert changes("root may read orders") == []
     assert changes("alice may read group bill*", "alice may read group billing") == [
         "alice can no longer read and see group bill*"

@@ -32,7 +32,9 @@ def test_messages_before_an_offset_or_a_time_are_previewed_and_deleted(
     plan = console.view(f"{path}?before=offset&offset=4&partition=1")
     lost = [{"partition": 1, "first": 0, "before": 4}]
     assert plan == {"topic": "trimmed", "lost": lost, "notes": [], "emptied": [], "is_everything": False}
-    assert "trimmed will lose 4 messages in 1 partition." in console.page(f"{path}?before=offset&offset=4&partition=1")
+    assert "trimmed will lose the messages of 4 offsets in 1 partition." in console.page(
+        f"{path}?before=offset&offset=4&partition=1"
+    )
     assert "type its name" in console.refusal(path, {"offsets": '{"1": 4}', "confirm": "other"})[1]
     while console.view("/topics/trimmed")["summary"]["records"] != 20:
         pause()  # the page may have counted the messages while they were written; the test's timeout is the limit
@@ -90,8 +92,8 @@ def test_preview_says_when_no_message_is_left(cluster: millstream.Cluster, conso
     path = "/topics/whole/deletion"
 
     for query in ("before=end&time=&offset=", "before=offset&offset=10", "before=time&time=2020-01-01"):
-        assert "whole will lose all of its messages: 20 messages in 2 partitions." in console.page(f"{path}?{query}")
-    assert "10 messages in 1 partition, including all messages of partition 1." in console.page(f"{path}?partition=1")
+        assert "whole will lose all of its messages: 20 offsets in 2 partitions." in console.page(f"{path}?{query}")
+    assert "10 offsets in 1 partition, including all messages of partition 1." in console.page(f"{path}?partition=1")
 
 
 def test_nothing_is_deleted_when_an_offset_is_beyond_the_end(

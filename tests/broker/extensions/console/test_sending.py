@@ -270,8 +270,3 @@ def test_spaces_stay_in_keys_values_and_headers(cluster: millstream.Cluster, con
     assert [record.value for record in lines] == [b" one ", b"  "]
     assert console.view("/topics/spaces/send?partition=0&offset=0")["headers"] == [["a", " b "], ["e", " "]]
     assert [each["offset"] for each in console.view("/topics/spaces?find=++")["messages"]] == [2]
-
-
-def test_new_version_goes_to_the_subject_with_the_same_spaces(console: ConsoleClient) -> None:
-    assert console.change("/schemas", subject="spaced ", schema='"string"') == "/schemas/spaced%20"
-    assert console.refusal("/schemas/spaced")[0] == 404

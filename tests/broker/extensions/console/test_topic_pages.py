@@ -24,7 +24,7 @@ LONG_MAX = 2**63 - 1
         (Retention("compact,delete", 7 * DAY_MS, -1), 1, "compacted, 7 days"),
         (Retention("compact,delete", -1, -1), 1, "compacted"),
         (Retention("", 7 * DAY_MS, -1), 1, "for ever"),
-        (None, 1, "–"),
+        (None, 1, "unknown"),
     ],
 )
 def test_retention_is_written_in_plain_words(retention: Retention | None, partitions: int, text: str) -> None:

@@ -89,10 +89,10 @@ def test_stopped_group_lags_by_the_records_that_its_other_partitions_still_have(
     lags = lags_everywhere(cluster, console, "partly", capfd)
 
     assert lags == dict.fromkeys(lags, 2 * 4300)
-    assert "all messages of a partition count as lag" in console.page("/groups/partly")
+    assert "all offsets of a partition count as lag" in console.page("/groups/partly")
     assert run(["groups", "describe", "partly", "-b", cluster.bootstrap]) == 0
     assert "partly-2 has no committed offset, so the lag includes its 4300 records." in capfd.readouterr().err
-    assert "has no offset yet" in console.page("/groups/partly/reset?to=latest")
+    assert "4,300 offsets skipped" in console.page("/groups/partly/reset?to=latest")
     console.change("/groups/partly/forget", topic="partly")
     assert console.view("/topics/partly/groups")["groups"] == []
 

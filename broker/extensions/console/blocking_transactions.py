@@ -1,0 +1,219 @@
+"""Lists the open transactions that hold read_committed consumers back, and aborts one, as the commands do."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from functools import partial
+from http import HTTPStatus
+from typing import TypeVar
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.transactions import (
+    ALL_IDS,
+    HANGING,
+    BlockingTransaction,
+    abort_transaction,
+    blocking_transactions,
+    find_transaction,
+)
+from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.extensions.console.confirmation import Effect, Form, confirm, is_from_page
+from millstream.broker.extensions.console.gateway.nodes import TIMEOUT_S, ask_nodes
+from millstream.broker.extensions.console.gateway.partition_logs import REQUESTED_MAX
+from millstream.broker.extensions.console.gateway.visitor import Visitor, refusal
+from millstream.broker.extensions.console.own_thread import on_own_thread
+from millstream.broker.extensions.console.parameters import whole_number
+from millstream.broker.extensions.console.rendering.html import Html, address, element, join
+from millstream.broker.extensions.console.rendering.layout import (
+    NONE,
+    as_sentence,
+    deletion,
+    nothing,
+    number,
+    problems,
+    table,
+)
+from millstream.broker.extensions.console.rendering.times import time_element
+from millstream.broker.handler_support.end_offsets import list_offsets
+from millstream.broker.metadata import NO_LEADER, name_partitions
+from millstream.broker.network import PeerConnection
+from millstream.broker.network.http import HttpError
+from millstream.broker.security import DESCRIBE_TRANSACTIONAL_ID, READ_TOPIC
+from millstream.broker.text import count_text
+from millstream.protocol import KafkaError, TopicPartition
+from millstream.protocol.messages.list_offsets import LATEST
+
+# How many partitions with open transactions a page examines, and how many pages do so at the same time.
+EXAMINED_MAX, RUNNING_MAX = 100, 2
+ABORT_TIMEOUT_S = 15.0
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class BlockingView:
+    """One open transaction in one partition. `held_offsets` are those from its start to the partition's end.
+
+    `state` is its coordinator's, "Hanging" or "Unknown". `obstacle` says why it cannot be aborted."""
+
+    topic: str
+    partition: int
+    start_offset: int
+    held_offsets: int
+    producer_id: int
+    last_timestamp: int
+    transactional_id: str | None
+    state: str
+    obstacle: str
+
+
+@dataclass(frozen=True, slots=True)
+class BlockingList:
+    """The transactions that hold consumers back. `blocking_notes` say which partitions were not examined."""
+
+    blocking: list[BlockingView]
+    blocking_notes: list[str]
+
+
+class BlockingTransactions:
+    def __init__(self, slices: Slices) -> None:
+        self._slices = slices
+        self._running = asyncio.Semaphore(RUNNING_MAX)
+
+    async def read(self, visitor: Visitor) -> BlockingList:
+        notes: list[str] = []
+        of_leader = await self._slices.run(_readable_partitions(visitor, notes))
+        held: dict[TopicPartition, range] = {}
+
+        async def ask(node_id: int, peer: PeerConnection) -> None:
+            # In this order, a partition without open transactions has no stable offset below its end.
+            ends = await list_offsets(peer, of_leader[node_id], LATEST)
+            stable = await list_offsets(peer, list(ends), LATEST, read_committed=True)
+            held.update({key: range(offset, ends[key]) for key, offset in stable.items() if offset < ends[key]})
+            if unread := len(of_leader[node_id]) - len(stable):
+                notes.append(f"{count_text(unread, 'partition')} of node {node_id} could not be read.")
+
+        await ask_nodes(of_leader, visitor.connect, ask, "The open transactions", notes)
+        examined = sorted(held, key=lambda key: -len(held[key]))[:EXAMINED_MAX]
+        if len(held) > len(examined):
+            notes.append(f"Of {len(held):,} partitions, the {EXAMINED_MAX} that hold back the most are shown.")
+        find = partial(blocking_transactions, partitions=examined, sees_all_ids=_sees_all_ids(visitor))
+        try:
+            found = await self._run(visitor, find, TIMEOUT_S) if examined else []
+        except HttpError as error:
+            found = []
+            notes.append(f"Transactions are open in {_names(examined)}, but cannot be examined: {error}.")
+        return BlockingList([_view(each, held[each.topic, each.partition].stop) for each in found], notes)
+
+    async def abort(self, visitor: Visitor, form: Form) -> None:
+        """Abort the transaction that the fields `topic`, `partition` and `start_offset` name."""
+        topic = visitor.view.topic(form.get("topic", ""), READ_TOPIC)
+        index, offset = whole_number(form, "partition"), whole_number(form, "start_offset")
+        if topic is None or index is None or offset is None or index >= len(topic.partitions):
+            raise HttpError(HTTPStatus.BAD_REQUEST, "name a topic, one of its partitions, and the start_offset")
+        find = partial(
+            find_transaction, partition=(topic.name, index), start_offset=offset, sees_all_ids=_sees_all_ids(visitor)
+        )
+        found = await self._run(visitor, find, TIMEOUT_S)
+        if found.obstacle:
+            raise HttpError(HTTPStatus.CONFLICT, f"nothing was aborted, because {found.obstacle}")
+        if is_from_page(form):
+            confirm(form, _abort_effect(found))
+        await self._run(visitor, partial(abort_transaction, found=found), ABORT_TIMEOUT_S)
+
+    async def _run(self, visitor: Visitor, work: Callable[[Client], T], timeout_s: float) -> T:
+        try:
+            async with self._running:
+                with closing(visitor.blocking_client(timeout_s)) as client:
+                    return await on_own_thread(partial(work, client))
+        except KafkaError as error:
+            raise refusal(error.code, error.message) from None
+        except ClientError as error:
+            raise HttpError(HTTPStatus.CONFLICT, str(error)) from None
+
+
+def _readable_partitions(visitor: Visitor, notes: list[str]) -> Steps[dict[int, list[TopicPartition]]]:
+    """The partitions by leader. Adds to `notes` what is left out."""
+    of_leader: dict[int, list[TopicPartition]] = {}
+    count = left_out = 0
+    for topic in (yield from visitor.view.topics()):
+        may_read = visitor.may(READ_TOPIC, topic.name)
+        for each in topic.partitions:
+            if may_read and each.leader != NO_LEADER and count < REQUESTED_MAX:
+                of_leader.setdefault(each.leader, []).append((topic.name, each.partition))
+                count += 1
+            else:
+                left_out += 1
+        yield
+    if left_out:
+        reason = f"they have no leader, you may not read them, or they come after the first {REQUESTED_MAX:,}"
+        notes.append(f"Partitions that were not examined: {left_out:,}. Either {reason}.")
+    return of_leader
+
+
+def _sees_all_ids(visitor: Visitor) -> bool:
+    return visitor.may(DESCRIBE_TRANSACTIONAL_ID, ALL_IDS)
+
+
+def _names(partitions: Sequence[TopicPartition]) -> str:
+    return name_partitions([f"{topic}-{index}" for topic, index in partitions])
+
+
+def _view(found: BlockingTransaction, end_offset: int) -> BlockingView:
+    start = found.producer.current_txn_start_offset
+    return BlockingView(
+        topic=found.topic,
+        partition=found.partition,
+        start_offset=start,
+        held_offsets=max(0, end_offset - start),
+        producer_id=found.producer.producer_id,
+        last_timestamp=found.producer.last_timestamp,
+        transactional_id=found.known.transactional_id if found.known else None,
+        state=found.state,
+        obstacle=found.obstacle,
+    )
+
+
+def _abort_effect(found: BlockingTransaction) -> Effect:
+    place = f"offset {found.producer.current_txn_start_offset:,} of {found.topic}-{found.partition}"
+    losses = [f"Consumers with read_committed never get its messages, which begin at {place}."]
+    counts = ["No coordinator knows the transaction. If it hangs in other partitions, abort it there, too."]
+    if found.known is not None:
+        losses.append(f"Its producer {found.known.transactional_id} is fenced, and must be started again.")
+        partitions = [(topic.topic, index) for topic in found.known.topics for index in topic.partitions]
+        counts = [f"It is aborted in all its partitions: {_names(partitions)}."]
+    return Effect(title="Abort the transaction", button="Abort", losses=losses, basis=found.identity, counts=counts)
+
+
+def blocking_section(view: BlockingList, *, can_change: bool) -> Html:
+    def row(each: BlockingView) -> Sequence[object]:
+        link = address("topics", each.topic, partition=each.partition, offset=each.start_offset) + "#messages"
+        abort = deletion(
+            "Abort", "/transactions/abort", topic=each.topic, partition=each.partition, start_offset=each.start_offset
+        )
+        return (
+            element("a", f"{each.topic}-{each.partition}", href=link),
+            element("span", each.state, class_="state bad" if each.state == HANGING else "state"),
+            each.transactional_id or NONE,
+            number(each.held_offsets),
+            time_element(each.last_timestamp),
+            as_sentence(each.obstacle) if each.obstacle else abort if can_change else None,
+        )
+
+    columns = ("Partition", "State", "Transactional id", "#Offsets held back", "Last message", "")
+    return join(
+        element("h2", "Holding consumers back"),
+        element(
+            "p",
+            "Readers with isolation.level=read_committed wait for open transactions. A hanging one never ends.",
+            class_="quiet",
+        ),
+        problems(view.blocking_notes),
+        table(columns, map(row, view.blocking))
+        if view.blocking
+        else nothing("No transaction is open.", is_partial=bool(view.blocking_notes)),
+    )
