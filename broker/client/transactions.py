@@ -10,6 +10,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, check
 from millstream.broker.client.mirrors import mirrored_topics
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
+from millstream.protocol.messages.acls import ANY, DescribeAclsRequest, DescribeAclsResponse
 from millstream.protocol.messages.transaction_states import (
     DescribeProducersRequest,
     DescribeProducersResponse,
@@ -35,6 +36,8 @@ TRANSACTION_STATE = "__transaction_state"
 HANGING = "Hanging"
 # Only an ACL for all transactional ids matches this one.
 ALL_IDS = "*"
+# The resource type of transactional ids in ACLs.
+_ID_RESOURCE = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,9 +167,26 @@ def _describe_producers(client: Client, partitions: list[TopicPartition]) -> dic
 
 
 def may_describe_all_ids(client: Client) -> bool:
-    """Whether lists of transactions are complete. Brokers leave out the ids that the user may not describe."""
-    response = client.any().send(DescribeTransactionsRequest(transactional_ids=[ALL_IDS]), DescribeTransactionsResponse)
-    return response.transaction_states[0].error_code != ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+    """Whether lists of transactions are complete. Brokers leave out the ids that the user may not describe.
+
+    Every id has the permissions of a name in an ACL, or those of `ALL_IDS`. So it is enough to ask about these."""
+    request = DescribeAclsRequest(
+        resource_type_filter=_ID_RESOURCE,
+        resource_name_filter=None,
+        pattern_type_filter=ANY,
+        principal_filter=None,
+        host_filter=None,
+        operation=ANY,
+        permission_type=ANY,
+    )
+    acls = client.send_to_any(request, DescribeAclsResponse)
+    if acls.error_code:
+        return acls.error_code == ErrorCode.SECURITY_DISABLED
+    names = sorted({ALL_IDS, *(each.resource_name for each in acls.resources)})
+    response = client.any().send(DescribeTransactionsRequest(transactional_ids=names), DescribeTransactionsResponse)
+    return ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED not in [
+        each.error_code for each in response.transaction_states
+    ]
 
 
 def blocking_transactions(

@@ -42,7 +42,7 @@ from millstream.broker.handler_support.end_offsets import list_offsets
 from millstream.broker.metadata import NO_LEADER, name_partitions
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
-from millstream.broker.security import DESCRIBE_TRANSACTIONAL_ID, READ_TOPIC
+from millstream.broker.security import DESCRIBE_CLUSTER, DESCRIBE_TRANSACTIONAL_ID, READ_TOPIC, Resource
 from millstream.broker.text import count_text
 from millstream.protocol import KafkaError, TopicPartition
 from millstream.protocol.messages.list_offsets import LATEST
@@ -101,7 +101,7 @@ class BlockingTransactions:
         examined = sorted(held, key=lambda key: -len(held[key]))[:EXAMINED_MAX]
         if len(held) > len(examined):
             notes.append(f"Of {len(held):,} partitions, the {EXAMINED_MAX} that hold back the most are shown.")
-        find = partial(blocking_transactions, partitions=examined, sees_all_ids=_sees_all_ids(visitor))
+        find = partial(blocking_transactions, partitions=examined, sees_all_ids=await _sees_all_ids(visitor))
         try:
             found = await self._run(visitor, find, TIMEOUT_S) if examined else []
         except HttpError as error:
@@ -116,7 +116,10 @@ class BlockingTransactions:
         if topic is None or index is None or offset is None or index >= len(topic.partitions):
             raise HttpError(HTTPStatus.BAD_REQUEST, "name a topic, one of its partitions, and the start_offset")
         find = partial(
-            find_transaction, partition=(topic.name, index), start_offset=offset, sees_all_ids=_sees_all_ids(visitor)
+            find_transaction,
+            partition=(topic.name, index),
+            start_offset=offset,
+            sees_all_ids=await _sees_all_ids(visitor),
         )
         found = await self._run(visitor, find, TIMEOUT_S)
         if found.obstacle:
@@ -155,8 +158,12 @@ def _readable_partitions(visitor: Visitor, notes: list[str]) -> Steps[dict[int, 
     return of_leader
 
 
-def _sees_all_ids(visitor: Visitor) -> bool:
-    return visitor.may(DESCRIBE_TRANSACTIONAL_ID, ALL_IDS)
+async def _sees_all_ids(visitor: Visitor) -> bool:
+    """Like `may_describe_all_ids`, without requests that would be denied."""
+    if not (visitor.may(DESCRIBE_CLUSTER) and visitor.may(DESCRIBE_TRANSACTIONAL_ID, ALL_IDS)):
+        return False
+    acls = [acl for acl in visitor.view.whole(DESCRIBE_CLUSTER).acls if acl.resource is Resource.TRANSACTIONAL_ID]
+    return len(await visitor.permitted(acls, DESCRIBE_TRANSACTIONAL_ID, "name")) == len(acls)
 
 
 def _names(partitions: Sequence[TopicPartition]) -> str:

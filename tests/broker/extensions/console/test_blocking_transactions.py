@@ -10,10 +10,11 @@ from support.waiting import wait_until
 
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.transactions import blocking_transactions
+from millstream.broker.client.transactions import may_describe_all_ids
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import KafkaError
 
+AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 ABORTED = {"topic": "orders", "partition": 0, "start_offset": 1}
 
 
@@ -102,10 +103,20 @@ def test_abort_shows_its_effect_and_spares_a_later_transaction(node, producer, c
     assert later.confirm() == CHANGED
 
 
-def test_transaction_does_not_hang_for_a_user_who_cannot_see_all_ids(node, producer, console):
-    console.change("/topics/__transaction_state/delete", confirm="__transaction_state")
+def test_transaction_with_a_hidden_id_is_not_taken_for_a_hanging_one(tmp_path, capsys):
+    settings = {"authorizer.class.name": AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
+    with ThreadNode(tmp_path, settings) as node:
+        node.create("orders", "a")
+        node.begin("orders", "b")
+        address, abort = ["-b", node.bootstrap], ["transactions", "abort", "orders", "-p", "0", "--start-offset", "1"]
+        assert may_describe_all_ids(node.client)
+        acl = "acls create --allow User:other --operation all --transactional-id orders"
+        assert run([*acl.split(), *address]) == 0
 
-    [found] = blocking_transactions(node.client, [("orders", 0)], sees_all_ids=False)
+        assert run(["transactions", "find-hanging", "orders", *address]) == 0
+        assert run([*abort, *address]) == 1
 
-    assert found.state == "Unknown"
-    assert "you may not describe" in found.obstacle
+        printed = capsys.readouterr()
+        assert "Unknown" in printed.out
+        assert "add --accept-loss" in printed.err
+        assert run([*abort, "--accept-loss", *address]) == 0
