@@ -9,7 +9,7 @@ is lost (`left_out.py`). Where a value is unknown, the new metadata has one that
 | settings of internal topics | those that the broker gives them |
 | leader epoch of a partition | from the clock, and unclean: other nodes may have used any lower one |
 | remote segments | none. The topics in `object-lineage` are tiered, so that `tiering/lost_segments.py` finds them |
-| users | those in `first-users`, with which the former cluster began |
+| users | none. Those in `first-users` may have been deleted since, or have got other passwords |
 | next producer id | far above those in all records, so that no new producer is taken for an old one |
 | replicas of a partition | the processes of `serve --processes` that have it. Only the most complete one is in sync |
 
@@ -51,13 +51,13 @@ from millstream.broker.metadata import (
     RESOURCE_TOPIC,
     ClusterIdRecord,
     ConfigRecord,
+    FeatureLevelRecord,
     MetadataDelta,
     MetadataImage,
     MetadataRecord,
     PartitionRecord,
     ProducerIdsRecord,
     TopicRecord,
-    UserScramCredentialRecord,
     is_internal,
     is_rebuilt,
     new_owner_records,
@@ -143,7 +143,6 @@ class Recovered:
     former_logs: Sequence[str]
     tiered: Sequence[str]
     lineage_problem: str
-    users: Sequence[str]
     unverified: Sequence[str]
 
     @property
@@ -180,7 +179,7 @@ def recover_partitions(
         lineages, problem = find_lineages({each: nodes[each].cluster_id for each in (data, *others)})
         lineages = _settled(lineages, partitions)
         counts = _partition_counts(partitions, lineages)
-        first_records = read_first_users(ReadOnlyFilesystem(), data)
+        features = [each for each in read_first_users(ReadOnlyFilesystem(), data) if type(each) is FeatureLevelRecord]
         checked = Recovered(
             main.node_id,
             "",
@@ -189,14 +188,13 @@ def recover_partitions(
             former_logs=[log for directory in others if os.path.isdir(log := f"{directory}/metadata")],
             tiered=sorted({found.topic for found in partitions if found.topic_id in lineages}),
             lineage_problem=problem,
-            users=sorted({each.name for each in first_records if isinstance(each, UserScramCredentialRecord)}),
             unverified=sorted(name for directory in nodes for name in _unverified(directory, partitions)),
         )
         if only_check:
             return checked
         cluster_id = uuid_text(new_uuid())
         recovered = replace(checked, cluster_id=cluster_id)
-        image = _new_metadata(recovered, first_records, counts, _new_epoch(partitions, now_ms))
+        image = _new_metadata(recovered, features, counts, _new_epoch(partitions, now_ms))
         for directory, node in nodes.items() if lineages else ():  # before `claim` hides that a file was outdated
             write_lineages(OsFilesystem(), directory, lineages, node.cluster_id, cluster_id)
         for lock in locks:
@@ -211,7 +209,6 @@ def recover_partitions(
 def set_recovered_user(data: str, user: str, password: str, mechanisms: Sequence[str], iterations: int) -> None:
     """Give a stopped, recovered node a user, or a new password. Without one, nobody may be able to log in.
 
-    `first-users` changes too, so that another recovery does not bring the former password back.
     Raises DirectoryInUse, StorageError, and WrongDirectory unless the node is a recovered cluster's only voter."""
     log, trial = f"{data}/metadata", TrialFilesystem(ReadOnlyFilesystem())
     refusal = WrongDirectory(f"{data} belongs to a cluster already: leave out --data, and start the node")
@@ -418,10 +415,10 @@ def _new_epoch(partitions: Sequence[FoundPartition], now_ms: int | None) -> int:
 
 
 def _new_metadata(
-    recovered: Recovered, first_records: Sequence[MetadataRecord], counts: Mapping[str, int], new_epoch: int
+    recovered: Recovered, features: Sequence[MetadataRecord], counts: Mapping[str, int], new_epoch: int
 ) -> MetadataImage:
     cluster_id, node_id, partitions = recovered.cluster_id, recovered.node_id, recovered.partitions
-    records = [ClusterIdRecord(cluster_id), *newest_levels([]), *first_records, rebuilt_record(cluster_id)]
+    records = [ClusterIdRecord(cluster_id), *newest_levels([]), *features, rebuilt_record(cluster_id)]
     known = {(found.topic, found.index): (found.replicas, found.leader_epoch) for found in partitions}
     for topic, topic_id in {found.topic: found.topic_id for found in partitions}.items():
         records.append(TopicRecord(topic, topic_id))

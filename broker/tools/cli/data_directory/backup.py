@@ -266,7 +266,7 @@ def recover(
     Use it only if no other node has the metadata, and no backup of `metadata` has all your topics. The records, and
     the offsets of groups, are kept. Settings of topics and groups, permissions, quotas and users are lost. Topics keep
     their records without limit until you set their retention again. Records in an object store return when the node
-    runs with that store. Only the users with which the cluster began are created again.
+    runs with that store.
 
     If several nodes have the same partitions, run it on the one with the most records: --check shows the end offsets.
 
@@ -302,7 +302,10 @@ def recover(
         )
     _say_remote_records(recovered)
     _say_left_out(recovered.left_out)
-    _say_users(recovered.users, data)
+    say(
+        "With SCRAM, create a super user and the nodes' own user before the start: "
+        f"millstream users set NAME --data {data}"
+    )
     if logs := ", ".join(recovered.former_logs):
         say(
             f'Other processes still have the metadata: {logs}. To keep it, see "The metadata is lost" in the manual.'
@@ -320,17 +323,6 @@ def recover(
             f"Created the cluster {recovered.cluster_id}. Start the node with node.id={recovered.node_id}, and without "
             "settings that name other nodes. Then set the retention of your topics again: it is unlimited now."
         )
-
-
-def _say_users(users: Sequence[str], data: str) -> None:
-    if users:
-        say(
-            f"These users get their first passwords again, even if you had changed or deleted them: {', '.join(users)}."
-        )
-    say(
-        "With SCRAM, give a super user and the nodes' own user their passwords before the start: "
-        f"millstream users set NAME --data {data}"
-    )
 
 
 def _say_remote_records(recovered: Recovered) -> None:
@@ -361,7 +353,6 @@ def _recovered_as_object(recovered: Recovered) -> dict[str, object]:
         "missing": recovered.missing,
         "left_out": recovered.left_out,
         "former_metadata": recovered.former_logs,
-        "users": recovered.users,
         "unverified": recovered.unverified,
         "tiered": recovered.tiered,
         "lineage_problem": recovered.lineage_problem or None,

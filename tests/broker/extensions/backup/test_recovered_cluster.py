@@ -45,7 +45,7 @@ def log_in(port, password):
         return client.brokers()
 
 
-def test_first_user_is_named_and_can_get_a_new_password(node, message, set_password):
+def test_recovered_cluster_has_only_the_users_that_the_operator_creates(node, message, set_password):
     [port] = free_ports(1)
     node.settings["listeners"] += f",SASL_PLAINTEXT://127.0.0.1:{port}"
     node.settings["sasl.enabled.mechanisms"] = MECHANISM
@@ -53,7 +53,9 @@ def test_first_user_is_named_and_can_get_a_new_password(node, message, set_passw
     with node:
         node.create("orders", "a")
 
-    assert "changed or deleted them: admin." in recover(node, message)
+    recover(node, message)
+    with node, pytest.raises(ClientError):
+        log_in(port, "leaked")
 
     for password in ("before the first start", "after it"):
         set_password(password)
@@ -62,9 +64,7 @@ def test_first_user_is_named_and_can_get_a_new_password(node, message, set_passw
             set_password("while it runs", code=1)
     recover(node, message)
     with node:
-        assert log_in(port, "after it")
-        with pytest.raises(ClientError):
-            log_in(port, "leaked")
+        assert not node.services.metadata.image.scram_credentials
 
 
 def test_users_of_a_stopped_node_change_only_if_it_is_a_recovered_clusters_only_voter(node, message, set_password):
