@@ -9,6 +9,8 @@ from millstream.broker.config.definition import INT_MAX, UpdateMode, boolean, in
 from millstream.broker.config.log_settings import SEGMENT_BYTES_MIN
 from millstream.protocol.config_numbers import ConfigType
 
+RESTORE_TIMESTAMP = "restore.timestamp.ms"
+
 
 def _limit(default: int, which: str, name: str, *, kafkas: int | None = None, minimum: int = 1, unit: str = "") -> Any:
     """Declare a broker setting with the minimum or maximum that a group may choose for its setting `name`.
@@ -122,6 +124,13 @@ class GroupSettings:
     )
     offsets_retention_check_interval_ms: int = long(
         600000, "How often the coordinator deletes expired offsets.", minimum=1
+    )
+    restore_timestamp_ms: int = long(
+        0,
+        "When the cluster was last restored or recovered, in milliseconds since 1970. The controller sets it. The age "
+        "of older committed offsets, transactional ids and tombstones counts from this time.",
+        minimum=0,
+        update=UpdateMode.CLUSTER_WIDE,
     )
     offsets_topic_num_partitions: int = integer(
         50,

@@ -43,7 +43,7 @@ _NAMES = {
         auto.create.topics.enable compression. errors. group. log. max.decompressed.message.bytes
         max.transaction.partitions message.max.bytes offset. offsets. producer.id.expiration.ms
         remote.log.storage.system.enable replica.fetch.wait.max.ms replica.lag.time.max.ms replica.selector.class
-        schema.registry.enable share. transaction. transactional.
+        restore.timestamp.ms schema.registry.enable share. transaction. transactional.
     """,
     Scope.CONTROLLERS: """
         auto.leader.rebalance.enable controller.quorum.election.timeout.ms delegation.token. delete.topic.enable

@@ -64,6 +64,7 @@ class Kind(StrEnum):
     COPY_WAITS = "copy_waits"
     LEFTOVER_FILES = "leftover_files"
     REPLICAS_UNKNOWN = "replicas_unknown"
+    GROUPS_NOT_REWOUND = "groups_not_rewound"
     ISOLATED = "isolated"
     CERTIFICATE_INVALID = "certificate_invalid"
     CERTIFICATE_EXPIRES = "certificate_expires"

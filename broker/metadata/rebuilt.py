@@ -1,10 +1,12 @@
-"""Marks a cluster that `millstream recover` has made. It has one node at first, but the settings of the former cluster.
+"""Marks a cluster that `millstream recover` has made, and the time of the last restore or recovery.
 
-The mark is a config record under a resource name that earlier releases never read, so it needs no metadata.version.
+A recovered cluster has one node at first, but the settings of the former cluster. Its mark is a config record under a
+resource name that earlier releases never read, so it needs no metadata.version. The time is a broker setting.
 """
 
 from __future__ import annotations
 
+from millstream.broker.config.group_settings import RESTORE_TIMESTAMP
 from millstream.broker.metadata.image import NO_CONFIGS, MetadataImage
 from millstream.broker.metadata.records import RESOURCE_BROKER, ConfigRecord
 from millstream.broker.stored_marks import REBUILT_KEY, REBUILT_RESOURCE
@@ -14,6 +16,14 @@ _RESOURCE = (RESOURCE_BROKER, REBUILT_RESOURCE)
 
 def rebuilt_record(cluster_id: str) -> ConfigRecord:
     return ConfigRecord(*_RESOURCE, REBUILT_KEY, cluster_id)
+
+
+def restored_record(now_ms: int) -> ConfigRecord:
+    return ConfigRecord(RESOURCE_BROKER, "", RESTORE_TIMESTAMP, str(now_ms))
+
+
+def restored_ms(image: MetadataImage) -> int:
+    return int(image.default_broker_configs().get(RESTORE_TIMESTAMP, 0))
 
 
 def is_rebuilt(image: MetadataImage) -> bool:

@@ -15,7 +15,8 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.coordination import Coordinator
 from millstream.broker.handler_support import Services
 from millstream.broker.health.findings import Finding
-from millstream.broker.metadata import EMPTY_IMAGE, MetadataImage
+from millstream.broker.log import KEEP_OLD_RECORDS, REWIND_GROUPS, Disk
+from millstream.broker.metadata import EMPTY_IMAGE, MetadataImage, restored_ms
 from millstream.broker.network import Address, Api, Dispatcher, Listener
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.housekeeping import Housekeeping
@@ -28,6 +29,7 @@ from millstream.broker.platform.platform import Platform
 if TYPE_CHECKING:
     from millstream.broker.extensions.admin.admin_port import AdminPort
     from millstream.broker.extensions.admin.meter import NodeMeter
+    from millstream.broker.extensions.after_restore import GroupRewind
     from millstream.broker.extensions.console.console import Console
     from millstream.broker.extensions.faults.control import FaultControl, ResetStep
     from millstream.broker.extensions.faults.rules import ResetOptions
@@ -65,6 +67,7 @@ class OptionalParts:
         self._reset: NodeReset | None = None
         self._admin_port: AdminPort | None = None
         self._mirroring: Mirroring | None = None
+        self._rewind: GroupRewind | None = None
 
     # --- checks, before anything on the disk changes -----------------------------------------------------------
 
@@ -163,9 +166,32 @@ class OptionalParts:
             tls = http_tls(listeners.for_clients, is_enabled=self._config.admin_ssl_enable)
             await self._admin_port.start(self._config.admin_host, self._config.admin_port, tls)
 
+    async def before_retention(self, services: Services, metadata: MetadataServices, has_old_metadata: bool) -> None:
+        """Keep the records of a restored broker. Raises StorageError.
+
+        Metadata from a backup can have a shorter retention, so it counts too if the cluster has returned to it."""
+        former, disk = self._former_metadata, Disk(self._platform.filesystem, 1)
+        has_returned = has_old_metadata and restored_ms(former) != restored_ms(services.metadata.image)
+        if self._is_asked_for(KEEP_OLD_RECORDS) or (has_returned and former.cluster_id):
+            from millstream.broker.extensions.after_restore import keep_old_records
+
+            await keep_old_records(services, metadata.forwarder, disk)
+
     def after_joining(self, services: Services, metadata: MetadataServices) -> None:
         if self._config.is_broker:
             self._mirroring = Mirroring(services, metadata, self._platform.memory)
+
+    async def rewind_groups(self, services: Services, dispatcher: Dispatcher, endpoints: Mapping[str, Address]) -> None:
+        """Begin to correct the groups of a restored broker. Its blocking client needs a thread."""
+        if self._config.is_broker and self._platform.has_threads and self._is_asked_for(REWIND_GROUPS):
+            from millstream.broker.extensions.after_restore import GroupRewind
+
+            address = endpoints[services.config.inter_broker_listener_name or ""]
+            self._rewind = GroupRewind(services, dispatcher, address, Disk(self._platform.filesystem, 1))
+            await self._rewind.start()
+
+    def _is_asked_for(self, name: str) -> bool:
+        return self._platform.filesystem.exists(f"{self._config.data_directory}/{name}")
 
     @property
     def has_setup(self) -> bool:
@@ -202,7 +228,9 @@ class OptionalParts:
             await self._fault_control.start(config.test_control_port)
 
     def findings(self) -> Iterator[Finding]:
-        """What is wrong with the outside services of mirrors and telemetry."""
+        """What is wrong with the outside services of mirrors and telemetry, or still open after a restore."""
+        if self._rewind is not None:
+            yield from self._rewind.findings()
         if self._mirroring is not None:
             yield from self._mirroring.findings()
         if self._telemetry is not None:
@@ -227,6 +255,8 @@ class OptionalParts:
             self._registry_port.stop()
 
     async def stop_background_work(self) -> None:
+        if self._rewind is not None:
+            await self._rewind.stop()
         if self._mirroring is not None:
             await self._mirroring.stop()
         if self._telemetry is not None:

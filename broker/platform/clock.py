@@ -103,6 +103,8 @@ class ExpiryClock:
         self.uptime_ms = uptime_ms
         # What the machine's clock shows, right or wrong.
         self.machine_ms = clock.now_ms
+        # When the cluster was last restored, see `dated_by_node`.
+        self.restored_ms = 0
         self._lock = threading.Lock()
         self._others = others
         self._last_write_ms = last_write_ms
@@ -163,11 +165,13 @@ class ExpiryClock:
         return max(self._of_machine.dated(timestamp), self._of_nodes.dated(timestamp))
 
     def dated_by_node(self, timestamp: int) -> int:
-        """`dated` for a timestamp that a node has written. That of a clock which was not set counts from this start."""
+        """`dated` for a timestamp that a node has written. That of a clock which was not set counts from this start.
+
+        One from a backup counts from the restore, because no client could use the data while the backup aged."""
         timestamp = self.dated(timestamp)
         if 0 <= timestamp < SET_SINCE_MS <= self._checked_ms:
             return self._trusted + self._started_ms
-        return timestamp
+        return max(timestamp, self.restored_ms)
 
     def compare_with(self, others: Sequence[int] | None) -> None:
         """Set the origins of the other machines' clocks. None means that other nodes exist, but have not answered."""

@@ -187,6 +187,10 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "A mirror has stopped copying some partitions.",
         "[`millstream mirrors status`](mirrors.md#states) says why, and what to do.",
     ),
+    Kind.GROUPS_NOT_REWOUND: (
+        "A restored node has not yet checked whether groups are beyond the end of its partitions.",
+        "Keep the producers stopped, and start all nodes. If it lasts, the node's log says why.",
+    ),
     Kind.REPLICAS_UNKNOWN: (
         "The node has partitions on its disk that the metadata does not assign to it. The metadata was restored from "
         "a backup, or belongs to another cluster.",

@@ -125,7 +125,6 @@ def restore_cluster(site):
             page.run_through("restore")
     site.start()
     site.wait_until_healthy()
-    correct_positions(site)
     with site.section("backup.md", "After a restore") as page:
         page.run_from_text("millstream transactions find-hanging")
 
@@ -291,7 +290,6 @@ def accept_the_loss(site):
         page.repeat("--unclean")
     elect_unclean(site, "jobs:0", "remote:0", "single:0", "expired:0")
     page.run_from_text("millstream transactions find-hanging")
-    correct_positions(site)
     for one, end in kept_ends.items():
         site.model.lose(one, end)
     site.check(*positions_in(ORDERS, JOBS))
@@ -365,7 +363,6 @@ def continue_from_the_survivor(site):
         site.configure_voters(site.first)
         site.start()
         site.wait_until_healthy()
-        correct_positions(site)
         page.run_through("inherited")
     for one in (ORDERS, JOBS):
         site.model.lose(one)

@@ -36,6 +36,7 @@ from millstream.broker.extensions.backup.manifest import ReadOnlyFilesystem
 from millstream.broker.extensions.object_lineage import Lineages, write_lineages
 from millstream.broker.log import (
     METADATA_FILE,
+    REWIND_GROUPS,
     Disk,
     LeaderEpochs,
     decode_metadata,
@@ -64,6 +65,7 @@ from millstream.broker.metadata import (
     rebuilt_record,
     recovered_end_record,
     recovered_record,
+    restored_record,
 )
 from millstream.broker.metadata_log import (
     MetaProperties,
@@ -82,7 +84,7 @@ from millstream.broker.platform.data_directory import LOCK_FILE, DirectoryLock
 from millstream.broker.platform.trial_filesystem import TrialFilesystem
 from millstream.broker.replication import DoubtCause, UnverifiedReplicas
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, BatchHeader, iterate_batches
-from millstream.wal import CorruptionError, Journal, OsFilesystem, StorageError, remove_own_files
+from millstream.wal import CorruptionError, Journal, OsFilesystem, StorageError, remove_own_files, write_atomically
 
 KEEP_EVERYTHING = {"retention.ms": "-1", "retention.bytes": "-1"}
 # How far the next producer id is set above the highest known one. A running producer can have a higher id than any that
@@ -194,7 +196,8 @@ def recover_partitions(
             return checked
         cluster_id = uuid_text(new_uuid())
         recovered = replace(checked, cluster_id=cluster_id)
-        image = _new_metadata(recovered, features, counts, _new_epoch(partitions, now_ms))
+        now_ms = time.time_ns() // 1_000_000 if now_ms is None else now_ms
+        image = _new_metadata(recovered, features, counts, now_ms)
         for directory, node in nodes.items() if lineages else ():  # before `claim` hides that a file was outdated
             write_lineages(OsFilesystem(), directory, lineages, node.cluster_id, cluster_id)
         for lock in locks:
@@ -405,20 +408,22 @@ def _missing(partitions: Sequence[FoundPartition], counts: Mapping[str, int]) ->
     return [name for name in wanted if name not in names]
 
 
-def _new_epoch(partitions: Sequence[FoundPartition], now_ms: int | None) -> int:
+def _new_epoch(partitions: Sequence[FoundPartition], now_ms: int) -> int:
     """No checksum covers the epoch of a batch, so an absurd one must not count for the other partitions."""
     limit = RECOVERED_EPOCH_MAX - 2 * EPOCHS_SKIPPED
     highest = max((found.leader_epoch for found in partitions if found.leader_epoch < limit), default=0)
-    seconds = (int(time.time()) if now_ms is None else now_ms // 1000) - EPOCH_ORIGIN_S
+    seconds = now_ms // 1000 - EPOCH_ORIGIN_S
     is_plausible = max(EPOCHS_SKIPPED, highest - EPOCHS_SKIPPED) < seconds < limit
     return max(seconds, highest + 1) if is_plausible else highest + EPOCHS_SKIPPED
 
 
 def _new_metadata(
-    recovered: Recovered, features: Sequence[MetadataRecord], counts: Mapping[str, int], new_epoch: int
+    recovered: Recovered, features: Sequence[MetadataRecord], counts: Mapping[str, int], now_ms: int
 ) -> MetadataImage:
     cluster_id, node_id, partitions = recovered.cluster_id, recovered.node_id, recovered.partitions
     records = [ClusterIdRecord(cluster_id), *newest_levels([]), *features, rebuilt_record(cluster_id)]
+    records.append(restored_record(now_ms))
+    new_epoch = _new_epoch(partitions, now_ms)
     known = {(found.topic, found.index): (found.replicas, found.leader_epoch) for found in partitions}
     for topic, topic_id in {found.topic: found.topic_id for found in partitions}.items():
         records.append(TopicRecord(topic, topic_id))
@@ -472,5 +477,6 @@ def _write(data: str, image: MetadataImage, properties: MetaProperties, *, voter
     _remove_unused_log(incomplete)
     create_first_log(filesystem, incomplete, image, voter_id)
     write_meta_properties(filesystem, data, replace(properties, cluster_id=image.cluster_id))
+    write_atomically(filesystem, f"{data}/{REWIND_GROUPS}", b"")
     filesystem.rename(incomplete, f"{data}/metadata")
     filesystem.sync_directory(data)

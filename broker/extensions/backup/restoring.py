@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from pathlib import Path
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
@@ -26,7 +27,15 @@ from millstream.broker.extensions.backup.lineages import end_lineages
 from millstream.broker.extensions.backup.manifest import JOURNAL, METADATA, Manifest, ReadOnlyFilesystem, read_manifest
 from millstream.broker.extensions.backup.node_backup import COPY_BYTES, copy_files
 from millstream.broker.extensions.backup.reconciling import Moment, Reconciled, is_whole_cluster, reconcile
-from millstream.broker.log import BOOT_ID, RESTORED, Disk, parse_directory_name, verified_batches
+from millstream.broker.log import (
+    BOOT_ID,
+    KEEP_OLD_RECORDS,
+    RESTORED,
+    REWIND_GROUPS,
+    Disk,
+    parse_directory_name,
+    verified_batches,
+)
 from millstream.broker.metadata import (
     NO_LEADER,
     MetadataDelta,
@@ -67,7 +76,7 @@ class Checked:
     `chosen`: the node whose replica the new cluster gets, by partition.
     `deleted`: topics that only some of several backups have, because they were deleted before the newest one.
     `segment_ends`: where the segments of each partition end, by node id and directory.
-    `oldest_ms`: the time of each topic's oldest segment. `expiring`: the topics that retention will shorten.
+    `oldest_ms`: the time of each topic's oldest segment. `expiring`: the topics with expired records.
     `left_out`: the kinds of state that are missing, wholly or in part."""
 
     manifest: Manifest
@@ -238,11 +247,13 @@ def restore_backup(
     others: Sequence[str] = (),
     as_new_cluster: bool = False,
     accept_loss: bool = False,
+    apply_retention: bool = False,
 ) -> Checked:
     """Check the backup and copy it to `data`, which must be empty or missing.
 
     With `as_new_cluster`, the node can then run without the other nodes of its cluster. It also gets the partitions in
     `others`, which are backups of those nodes. The partitions of all processes then belong to the main process.
+    With `apply_retention`, the node does not keep expired records.
 
     The metadata log is renamed last. Without it, a node does not start, so an incomplete restore is never used.
     Raises DirectoryInUse, StorageError and CorruptionError."""
@@ -275,7 +286,9 @@ def restore_backup(
         image = newest_metadata([each.node for each in checked.sources])
         for part in parts:
             end_lineages(f"{data}{part}", image, read_meta_properties(filesystem, data).cluster_id)
-            write_atomically(filesystem, f"{data}{part}/{RESTORED}", b"")
+            Path(f"{data}{part}/{KEEP_OLD_RECORDS}").unlink(missing_ok=True)  # the backup may have it
+            for name in (RESTORED, REWIND_GROUPS, *([] if apply_retention else [KEEP_OLD_RECORDS])):
+                write_atomically(filesystem, f"{data}{part}/{name}", b"")
         filesystem.rename(metadata, f"{data}/{METADATA}")
         filesystem.sync_directory(data)
     finally:

@@ -68,6 +68,9 @@ RESTORED = "restored"
 # On a controller, that start renames the file to this name. It stays until the controller has skipped the producer ids
 # that may have been assigned after the backup.
 OLD_PRODUCER_IDS = "old-producer-ids"
+# `restore` and `recover` leave these files for the first start of a broker, see `extensions/after_restore.py`.
+KEEP_OLD_RECORDS = "keep-old-records"
+REWIND_GROUPS = "rewind-groups"
 
 
 def read_recovery_points(disk: Disk, data_directory: str) -> Table:

@@ -174,6 +174,7 @@ def connected(
     """A client that is closed at the end of the `with` block. Errors say which option may help."""
     settings: dict[str, str] = {}
     security = None
+    command_config = command_config or None  # an empty option overrides the environment variable
     if command_config is not None or kcat_settings or client_setting:
         # Imported late: most commands run without these options.
         from millstream.broker.security import client_config

@@ -149,3 +149,12 @@ def test_what_a_node_wrote_in_1970_ages_from_its_next_start():
     clocks.run(5000)
     assert clock.expiry_ms() - clock.dated_by_node(60_000) == 5000
     assert clock.dated(60_000) == 60_000
+
+
+def test_only_what_nodes_wrote_before_a_restore_counts_from_the_restore():
+    clock = ExpiryClock(Clocks(), lambda: 5_000)
+    clock.restored_ms = NOW_MS - DAY_MS
+    before, after = NOW_MS - 2 * DAY_MS, NOW_MS - 1
+
+    assert [clock.dated_by_node(before), clock.dated_by_node(after)] == [NOW_MS - DAY_MS, after]
+    assert clock.dated(before) == before

@@ -81,6 +81,9 @@ REMEDIES = {
     Kind.REMOTE_LISTINGS_FAIL: [f"{STORES}::test_health_names_a_refused_operation_until_the_work_resumes"],
     Kind.REMOTE_DELETIONS_FAIL: [f"{STORES}::test_health_names_a_refused_operation_until_the_work_resumes"],
     Kind.REPLICAS_UNKNOWN: [f"{STORES}::test_health_names_topics_that_are_newer_than_the_metadata"],
+    Kind.GROUPS_NOT_REWOUND: [
+        "broker/extensions/backup/test_first_start.py::test_restored_cluster_is_unhealthy_until_it_has_rewound_its_groups"
+    ],
     Kind.REMOTE_OBJECTS_MISSING: [f"{STORES}::test_health_reports_a_lost_object_until_its_records_are_deleted"],
     Kind.REMOTE_OBJECTS_UNKNOWN: [
         "simulation/storage/test_tiered_storage.py::test_unknown_objects_are_reported_and_stay_and_hold_up_no_deletion"

@@ -71,7 +71,8 @@ def _settings(client, topics):
             for key, setting in settings.items():
                 yield f"setting {kind.name.lower()} {name} {key}", setting.value
     for setting in describe_configs(client, ResourceType.BROKER, ""):
-        yield f"setting broker {setting.name}", setting.value
+        if setting.name != "restore.timestamp.ms":
+            yield f"setting broker {setting.name}", setting.value
 
 
 def _transactions(client, partitions):

@@ -28,10 +28,6 @@ STOP_CLIENTS = (
     "Stop all clients before the node takes the place of the former one: they remember offsets and schema ids that "
     "are no longer valid."
 )
-CORRECT_POSITIONS = (
-    "When all partitions are back, and before clients start, correct the groups that would skip new records: "
-    "millstream groups reset-offsets --all-groups --all-topics --beyond-end --execute"
-)
 
 
 def backup(
@@ -104,11 +100,15 @@ def restore(
         bool,
         typer.Option("--accept-loss", help="Restore the rest if partitions, or some of their records, are missing."),
     ] = False,
+    apply_retention: Annotated[
+        bool, typer.Option("--apply-retention", help="Let the node delete the restored records that have expired.")
+    ] = False,
     as_json: Json = False,
 ) -> None:
     """Check a backup, and restore it into an empty data directory.
 
     Stop all clients first. Afterwards, start the node with its former settings. The node.id must be the same.
+    It turns off the retention of topics whose restored records have expired, until you set it again.
 
     With --as-new-cluster, the restored node is a cluster of its own. You can use it to copy a deleted topic back to the
     old cluster. Start it without the settings that name other nodes. If the node did not have all partitions, name the
@@ -121,7 +121,6 @@ def restore(
       millstream restore /backups/monday --data /tmp/monday --as-new-cluster
       millstream restore /backups/node-1 /backups/node-2 --data /tmp/monday --as-new-cluster
     """
-    from millstream.broker.client.retention import old_records_warning
     from millstream.broker.extensions.backup import check_backup, restore_backup
 
     first, *others = backup
@@ -136,11 +135,15 @@ def restore(
             check_backup(first, advance, others=others, as_new_cluster=as_new_cluster, accept_loss=accept_loss)
             if check
             else restore_backup(
-                first, data, advance, others=others, as_new_cluster=as_new_cluster, accept_loss=accept_loss
+                first,
+                data,
+                advance,
+                others=others,
+                as_new_cluster=as_new_cluster,
+                accept_loss=accept_loss,
+                apply_retention=apply_retention,
             )
         )
-    if checked.expiring:
-        warn(old_records_warning(checked.expiring))
     if as_json:
         show_json(_as_object(checked) | {"restored": not check})
         return
@@ -150,9 +153,11 @@ def restore(
         say(f"Left out, because they were deleted before the newest of these backups: {name_some(checked.deleted)}.")
     _say_changes(checked.reconciled)
     _say_left_out(checked.left_out)
+    if checked.expiring:
+        outcome = "deletes them" if apply_retention else "keeps them, with retention.ms=-1 until you set it again"
+        say(f"Records of {name_some(checked.expiring)} have expired. The node {outcome}.")
     if not check:
         say(STOP_CLIENTS)
-        say(CORRECT_POSITIONS)
         say(f"It was restored to {data}. Start the node with node.id={checked.manifest.node_id}.")
     if checked.missing:
         count, verb = counted(len(checked.missing), "partition"), "would be" if check else "will be"
@@ -234,6 +239,7 @@ def _as_object(checked: Checked) -> dict[str, object]:
         "bytes": checked.bytes,
         "missing": checked.missing,
         "deleted": checked.deleted,
+        "expired": checked.expiring,
         "left_out": checked.left_out,
         "reconciled": asdict(checked.reconciled),
     } | _gaps(checked.completeness)
@@ -318,7 +324,11 @@ def recover(
             "Set the settings of groups again before workers start. Otherwise delayed jobs run at once, and rejected "
             "jobs get no dead letters."
         )
-        say(CORRECT_POSITIONS)
+        if recovered.tiered:
+            say(
+                "When the uploaded records are back, and before clients start, correct the groups of tiered topics: "
+                "millstream groups reset-offsets --all-groups --all-topics --beyond-end --execute"
+            )
         say(
             f"Created the cluster {recovered.cluster_id}. Start the node with node.id={recovered.node_id}, and without "
             "settings that name other nodes. Then set the retention of your topics again: it is unlimited now."

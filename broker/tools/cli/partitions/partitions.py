@@ -11,11 +11,13 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.moves import Move
-from millstream.broker.client.offsets import replica_ends
+from millstream.broker.client.offsets import end_offsets, replica_ends
 from millstream.broker.client.partition_plans import Plan
 from millstream.broker.client.reassignments import elect_leaders, running_moves
-from millstream.broker.metadata import name_partitions
+from millstream.broker.client.rewinding import rewind_positions
+from millstream.broker.metadata import is_internal, name_partitions
 from millstream.broker.text import size_text
+from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import (
     Json,
     NamedPartitions,
@@ -47,7 +49,10 @@ from millstream.broker.tools.cli.partitions.moves import (
     new_plan,
     wait_for_moves,
 )
-from millstream.protocol import TopicPartition
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
+
+# The end offset of each running replica, by partition and node id.
+ReplicaEnds = dict[TopicPartition, dict[int, int]]
 
 app = typer.Typer(
     cls=KafkaGroup,
@@ -244,7 +249,7 @@ def elect(
 
     With --unclean, partitions without a leader become available again with the records that are left. This also helps
     if the node that a partition waits for has lost its files. The replica with the most records leads. The command asks
-    for a confirmation, and reads it from standard input.
+    for a confirmation, and reads it from standard input. Groups that have read lost records go back to the new end.
 
     \b
     Examples:
@@ -252,9 +257,11 @@ def elect(
       millstream partitions elect-leaders orders:0 --unclean
     """
     wanted = named_partitions(client, partitions) if partitions else None
+    ends: ReplicaEnds = {}
     if unclean:
         wanted = _without_leader(client, wanted)
-        _say_losses(client, wanted)
+        ends = _ends_of_replicas(client, wanted)
+        _say_losses(ends)
         if wanted and not yes:
             _confirm(wanted)
     elected, failures = elect_leaders(client, wanted, unclean=unclean) if wanted != [] else ([], [])
@@ -264,6 +271,8 @@ def elect(
         say(f"New leaders: {', '.join(partition_names(elected))}.")
     elif not failures:
         say("No partition needed another leader.")
+    if unclean and not imitated_tool():
+        _rewind_groups(client, {one: ends[one] for one in elected if not is_internal(one[0])})
     raise_all(failures)
 
 
@@ -277,18 +286,45 @@ def _without_leader(client: Client, wanted: list[TopicPartition] | None) -> list
     return sorted(key for key in leaderless if wanted is None or key in wanted)
 
 
-def _say_losses(client: Client, partitions: list[TopicPartition]) -> None:
-    """Say where the running replicas end. Only the missing ones know how many records came after that."""
-    ends: dict[TopicPartition, list[str]] = {one: [] for one in partitions}
+def _ends_of_replicas(client: Client, partitions: list[TopicPartition]) -> ReplicaEnds:
+    ends: ReplicaEnds = {one: {} for one in partitions}
     for node_id in sorted(client.brokers()) if partitions else ():
         with suppress(ClientError):
             for one, end in replica_ends(client, node_id, partitions).items():
-                ends[one].append(f"from offset {end} on if node {node_id} leads")
-    for name, found in zip(partition_names(ends), ends.values(), strict=True):
+                ends[one][node_id] = end
+    return ends
+
+
+def _say_losses(ends: ReplicaEnds) -> None:
+    """Say where the running replicas end. Only the missing ones know how many records came after that."""
+    for name, of_nodes in zip(partition_names(ends), ends.values(), strict=True):
+        found = [f"from offset {end} on if node {node_id} leads" for node_id, end in of_nodes.items()]
         if found:
             say(f"{name} loses any records {', or '.join(found)}.")
         else:
             say(f"{name} may lose all records that are not in an object store: no running replica reports any.")
+
+
+def _rewind_groups(client: Client, ends: ReplicaEnds) -> None:
+    """New records get the offsets of the lost ones, and a group that has read those would skip the new ones."""
+
+    def ends_of_leaders() -> dict[TopicPartition, int]:
+        topics = client.topics(sorted({topic for topic, _ in ends}))
+        leaders = {(topic.name, each.partition_index): each.leader_id for topic in topics for each in topic.partitions}
+        if any(leaders[one] < 0 for one in ends):
+            raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE)
+        known = {one: ends[one][leaders[one]] for one in ends if leaders[one] in ends[one]}
+        return known | end_offsets(client, ends.keys() - known.keys())
+
+    try:
+        rewound = rewind_positions(client, client.retry(ends_of_leaders)) if ends else []
+    except (ClientError, KafkaError) as error:
+        raise ClientError(
+            f"the leaders were elected, but groups may skip new records: {error}. Before producers continue, run "
+            "`millstream groups reset-offsets --all-groups --all-topics --beyond-end --execute`"
+        ) from None
+    for group, (topic, index), former, end in rewound:
+        say(f"Group {group} goes back from offset {former} to {end} in {topic}-{index}.")
 
 
 def _confirm(partitions: list[TopicPartition]) -> None:

@@ -306,7 +306,7 @@ def test_restore_names_the_topics_whose_records_have_expired(start_broker, tmp_p
 
     said = message("restore", tmp_path / "backup", "--data", tmp_path / "restored")
 
-    assert "records of aged are older than retention.ms" in said
+    assert "Records of aged have expired. The node keeps them" in said
 
 
 @pytest.mark.exhaustive

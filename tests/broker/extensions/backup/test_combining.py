@@ -116,7 +116,6 @@ def test_node_of_the_former_cluster_needs_no_partitions_of_other_nodes(backups, 
     assert "backups of their own: orders-1, payments-0, " in said
     assert "Left out: some offsets, some records, " in said
     assert "Stop all clients" in said
-    assert "--beyond-end" in said
 
 
 def test_backups_that_do_not_belong_together_are_refused(backups, tmp_path, message):

@@ -89,5 +89,5 @@ def test_command_lists_what_it_leaves_out(tmp_path, message):
     said = message("recover", "--data", tmp_path, "--node-id", 1)
 
     assert "Left out: settings of topics and groups, ACLs, users, " in said
-    assert all(words in said for words in ("some offsets", "schemas (none found)", "delayed jobs", "--beyond-end"))
+    assert all(words in said for words in ("some offsets", "schemas (none found)", "delayed jobs"))
     assert "some records" not in said
