@@ -496,13 +496,6 @@ class LogManager:
             self._opening.opened(name)
             self.files.keep_closed_sizes(self.disk, self.offline)
 
-    def set_aside_diverged(self, log: PartitionLog) -> None:
-        """Close a log of another history, and rename its directory. Raises StorageError."""
-        self.journalled_without_log.add((log.topic_id, log.partition))
-        log.segments.release_files(log.segments)
-        self._forget(log)
-        self._directories.set_aside_diverged(log.topic, log.partition, log.topic_id)
-
     def prepare_measuring(self, topic: str, key: TopicIdPartition) -> Callable[[], int]:
         """Returns a function for a worker thread, which estimates the size of a new copy of a failed replica."""
         paths, known_bytes = [self._directories.path(topic, key[1]), *self.disk.leftovers.former.get(key, ())], 0

@@ -146,18 +146,6 @@ class ReplicaLogs:
                 if is_here and self._logs.set_aside_former(topic.name, topic.topic_id, assigned.partition):
                     yield
 
-    def set_aside_diverged(self, topic: TopicImage, assigned: PartitionImage) -> Steps[None]:
-        """Make room for a new partition, if this node has records of it from another history."""
-        yield from self.wait_for_files(topic.name, assigned.partition)
-        log = self._logs.find(topic.topic_id, assigned.partition)
-        if log is None or not log.log_end_offset or self._node_id not in assigned.replicas:
-            return
-        self._files.needs_checkpoint = True  # the stored high watermark is that of the other history
-        try:
-            self._logs.set_aside_diverged(log)
-        except StorageError as error:  # the log is closed, so `open` does not adopt its directory
-            logger.error("the former directory of the new partition %s cannot be set aside: %s", log, error)
-
     def _comes_back(self, topic: TopicImage, assigned: PartitionImage) -> bool:
         """Whether this replica is a follower that had a directory on this node before.
 

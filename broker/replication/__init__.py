@@ -23,7 +23,11 @@ from millstream.broker.replication.log_checks import LogChecks, damaged_offsets
 from millstream.broker.replication.repair import read_replica
 from millstream.broker.replication.replication import Replication
 from millstream.broker.replication.throttle import FOLLOWER, LEADER, ReplicationThrottle, ThrottleSettings
-from millstream.broker.replication.unverified_replicas import DoubtCause, UnverifiedReplicas
+from millstream.broker.replication.unverified_replicas import (
+    DoubtCause,
+    UnverifiedReplicas,
+    refuse_discarded_partitions,
+)
 
 __all__ = [
     "FOLLOWER",
@@ -44,4 +48,5 @@ __all__ = [
     "UnverifiedReplicas",
     "damaged_offsets",
     "read_replica",
+    "refuse_discarded_partitions",
 ]

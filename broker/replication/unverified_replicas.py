@@ -11,7 +11,9 @@ from collections.abc import Iterable, Mapping
 from enum import StrEnum
 
 from millstream.broker.event_loop.background import in_worker
-from millstream.broker.log import Disk
+from millstream.broker.log import Disk, LogManager
+from millstream.broker.metadata import MetadataImage, name_partitions
+from millstream.broker.metadata_log import WrongDirectory
 from millstream.wal import Filesystem
 
 FILE_NAME = "unverified-replicas"
@@ -60,3 +62,21 @@ class UnverifiedReplicas:
         else:
             disk.remove(self._path)
         self._stored_count = len(doubts)
+
+
+def refuse_discarded_partitions(logs: LogManager, unverified: UnverifiedReplicas, image: MetadataImage) -> None:
+    """Raises WrongDirectory if the node has brought records of a partition that its topic does not have.
+
+    A topic never loses partitions, so a restore or a recovery has discarded them. A partition that is added later
+    would begin with these records, and no leader could correct it."""
+    discarded = [
+        str(log)
+        for log in logs.logs.values()
+        if log.log_end_offset and unverified.doubts.get(str(log)) is DoubtCause.UNKNOWN_CLUSTER
+        if (topic := image.topics_by_id.get(log.topic_id)) is not None and log.partition >= len(topic.partitions)
+    ]
+    if discarded:
+        raise WrongDirectory(
+            f"{logs.data_directory} has records of {name_partitions(discarded)}, which this cluster has lost in a "
+            "restore or a recovery. Keep the directory if you need them, and start this node with an empty one"
+        )

@@ -26,7 +26,7 @@ from itertools import count
 
 from millstream.broker.event_loop.background import end_if_interrupted
 from millstream.broker.log.files.disk import Disk, LogDisk, parent_of
-from millstream.broker.log.files.leftovers import DIVERGED_SUFFIX, FORMER_SUFFIX
+from millstream.broker.log.files.leftovers import FORMER_SUFFIX
 from millstream.broker.log.files.own_files import METADATA_FILE, remove_partition
 from millstream.checksum import crc32c
 from millstream.wal import CorruptionError, Filesystem, StorageError
@@ -304,16 +304,6 @@ class PartitionDirectories:
         logger.warning(
             "%s is no longer assigned to this node, or its topic was created again; its files are kept in %s: remove "
             "them to free disk space",
-            directory_name(topic, partition),
-            target,
-        )
-
-    def set_aside_diverged(self, topic: str, partition: int, topic_id: bytes) -> None:
-        target = self._rename(topic, partition, topic_id, DIVERGED_SUFFIX)
-        self._disk.leftovers.add(target)
-        logger.error(
-            "%s is a new partition, and begins without the records that this node has brought into the cluster. They "
-            "are kept in %s",
             directory_name(topic, partition),
             target,
         )

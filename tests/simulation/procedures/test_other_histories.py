@@ -455,43 +455,37 @@ def test_ordinary_unclean_election_sets_nothing_aside(site, configs, written):
     assert (set(keys(former)), site.set_aside(former)) == (set("ab" + written), [])
 
 
-def add_partition_after_backup(site, path, replicas=(1, 2, 3)):
+def add_partition_after_backup(site, path):
     """Returns the stopped nodes with their backups. The added partition has "pq"."""
     nodes = site.begin()
-    site.create("orders", ":".join(map(str, replicas)))
+    site.create("orders", "1:2:3")
     backups = {node: site.copy(node, path) for node in nodes}
-    site.add_partition(ADDED, list(replicas))
+    site.add_partition(ADDED, [1, 2, 3])
     site.write(ADDED, "pq")
     site.world.run_for(6)
     site.kill(*nodes)
     return backups
 
 
-def join_restored_cluster_with_added_partition(site, replicas=(1, 2, 3)):
-    first, joining, third = backups = add_partition_after_backup(site, DATA_DIRECTORY, replicas)
+@pytest.mark.exhaustive
+def test_node_with_a_partition_that_a_restore_has_discarded_can_only_join_empty(site):
+    first, joining, third = backups = add_partition_after_backup(site, DATA_DIRECTORY)
     for node in (first, third):
         site.replace(node, DATA_DIRECTORY, backups[node])
     site.start(first, third)
     site.remove(joining, METADATA, IDENTITY)
-    site.start(joining)
-    return joining
 
+    for _ in range(2):
+        joining.start()
+        site.until("it has refused", lambda: joining.failure)
+        assert "has records of orders-1, which this cluster has lost" in str(joining.failure)
+        site.kill(joining)
 
-@pytest.mark.exhaustive
-@pytest.mark.parametrize(("replicas", "written"), [([2, 1, 3], "x"), ([2, 1, 3], ""), ([1, 2, 3], "xyz")])
-def test_added_partition_sets_the_directory_of_a_discarded_history_aside(site, replicas, written):
-    joining = join_restored_cluster_with_added_partition(site)
-    site.settle()
-
-    site.add_partition(ADDED, replicas)
-    site.write(ADDED, written)
-    assert site.read(ADDED) == dict(enumerate(written))
-    joining.power_loss()
+    site.remove(joining, DATA_DIRECTORY)
     site.start(joining)
     site.settle()
-
-    assert (keys(joining, ADDED), site.set_aside(joining)) == (written, ["p", "q"])
-    site.until("health names the loss", lambda: losses(site) == [("orders-1",)])
+    site.add_partition(ADDED, [2, 1, 3])
+    assert site.read(ADDED) == {}
 
 
 @pytest.mark.exhaustive
@@ -508,21 +502,6 @@ def test_added_partition_gets_its_records_back_when_only_the_metadata_was_old(si
 
 
 @pytest.mark.exhaustive
-@pytest.mark.xfail(reason="a start cannot tell that the partition is newer than its directory", strict=True)
-def test_added_partition_stays_empty_after_a_restart_when_the_former_directory_could_not_be_renamed(site):
-    joining = join_restored_cluster_with_added_partition(site, [2])
-    joining.machine.disk.fail("rename", errno.EACCES, path_part="orders-1", times=1)
-    site.add_partition(ADDED, [2])
-    site.until("it has failed", lambda: any("cannot be set aside" in each for each in joining.process.error_lines))
-
-    joining.kill()
-    site.start(joining)
-
-    assert site.read(ADDED) == {}
-
-
-@pytest.mark.exhaustive
-@pytest.mark.xfail(reason="compaction has removed the batch that would show the other history", strict=True)
 def test_replicas_agree_when_the_elected_replica_of_another_history_has_compacted_its_log(site):
     first, joining = restore_without_node_2(site, COMPACTED_SOON, "xy")
     elect_joining_node(site, first, joining)
