@@ -17,6 +17,7 @@ it needs no metadata.version:
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from zlib import crc32
 
@@ -31,6 +32,7 @@ from millstream.broker.stored_marks import END_KEY_PREFIX, NO_OWNER, OBJECTS_RES
 OBJECT_OWNER = (RESOURCE_BROKER, OBJECTS_RESOURCE)
 # A cluster that notices a clone draws its new number from a block of this size, which their shared number selects.
 _BLOCK = 30_000  # the square root of OWNER_MAX
+_CONTAINER_ID = re.compile("[0-9a-f]{12}")
 
 
 class Place(msgspec.Struct, frozen=True):
@@ -42,12 +44,19 @@ class Place(msgspec.Struct, frozen=True):
     address: str
 
     def is_copy_of(self, former: Place) -> bool:
-        """Copied files have other inodes. A snapshot keeps them, but runs at other addresses.
+        """Copied files have other inodes. A snapshot keeps them, but runs at other addresses, or on another host.
 
         A node that only gains or loses listeners in the same location has not moved."""
         now, before = set(self.address.split(",")), set(former.address.split(","))
         is_elsewhere = now != before and not (self.location == former.location and (now < before or before < now))
-        return self.directory_id == former.directory_id and (self.inode != former.inode or is_elsewhere)
+        is_other = self.inode != former.inode or is_elsewhere or self.host != former.host
+        return self.directory_id == former.directory_id and is_other
+
+    @property
+    def host(self) -> str:
+        """Empty in a container without a name of its own, because each new one has another."""
+        name = self.location.lstrip("'").partition(":")[0]
+        return "" if _CONTAINER_ID.fullmatch(name) else name
 
 
 def owner_of(image: MetadataImage) -> int:

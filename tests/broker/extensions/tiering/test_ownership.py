@@ -60,7 +60,6 @@ def test_object_of_an_earlier_release_keeps_its_name_and_belongs_only_to_the_ori
     [
         ("inode", True),
         ("location address", True),
-        ("location", False),
         ("address", True),
         ("directory_id inode", False),
     ],
@@ -68,6 +67,19 @@ def test_object_of_an_earlier_release_keeps_its_name_and_belongs_only_to_the_ori
 def test_copies_and_snapshots_differ_from_moves_and_new_disks(changed, is_copy):
     former = Place("id", "inode", "host:/data", "host:9092")
     assert msgspec.structs.replace(former, **dict.fromkeys(changed.split(), "other")).is_copy_of(former) is is_copy
+
+
+@pytest.mark.parametrize(
+    ("former", "now", "is_copy"),
+    [
+        ("kafka-1:/data", "staging:/data", True),
+        ("kafka-1:/data", "kafka-1:/renamed", False),
+        ("0123456789ab:/data", "ba9876543210:/data", False),
+    ],
+)
+def test_volume_at_the_same_address_is_a_clone_on_another_host_but_not_in_a_new_container(former, now, is_copy):
+    before, after = (Place("id", "inode", ascii(each), "kafka-1:9092") for each in (former, now))
+    assert after.is_copy_of(before) is is_copy
 
 
 def test_directory_keeps_its_inode_when_renamed_but_not_when_copied(tmp_path):
