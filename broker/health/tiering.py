@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 from millstream.broker.config.tiering_settings import DELETE_INHERITED
 from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.health.replicas import LISTED_MAX
 from millstream.broker.metadata import (
-    EMPTY_REMOTE_LOG,
-    MetadataImage,
-    is_recovered,
-    recovered_end_offset,
     some_partitions,
 )
 from millstream.broker.partition import Doubt, Partition, StoreWork, TieredStorage
@@ -40,11 +36,6 @@ _OTHER_SERVER = (
 _OTHER_CREDENTIALS = (
     "The node uses the variable only if the store refuses the credentials of the settings. Move its value into the "
     "settings if the store needs it. Then restart the node without the variable."
-)
-_NO_STORE = (
-    "Consumers and queues skip any uploaded records. Restart the node with remote.log.storage.system.enable=true and "
-    "its former rsm.config.* settings. To give the records up instead, set remote.storage.enable=false and "
-    "remote.log.delete.on.disable=true for their topics."
 )
 
 _FAILURES = {
@@ -75,12 +66,6 @@ _DOUBTS = {
         "Its log has their number. If the topic had as many, add them with `millstream topics alter`. Otherwise move "
         "their folders out of the store, and restart the node.",
     ),
-    Doubt.NOT_TIERED: (
-        "has metadata from before a topic was tiered, which lacks its records in",
-        "Consumers and queues skip them. To get them back, take the metadata from a newer backup, or rebuild it with "
-        "`millstream recover` on this node. Do not turn tiering on first: that gives the records up, as does "
-        "remote.log.delete.on.disable=true.",
-    ),
 }
 
 
@@ -104,21 +89,6 @@ def tiering_findings(node_id: int, tiering: TieredStorage | None) -> Iterator[Fi
     ):
         if partitions:
             yield _finding(node_id, kind, problem, advice, partitions)
-
-
-def missing_store_findings(node_id: int, partitions: Iterable[Partition], image: MetadataImage) -> Iterator[Finding]:
-    """For a node without tiered storage. It starts only if the metadata lists no uploads, as after `recover`."""
-    if lacking := [each for each in partitions if _awaits_uploads(each, image)]:
-        problem = "has recovered tiered topics, but runs without"
-        yield _finding(node_id, Kind.REMOTE_RECORDS_UNCLAIMED, problem, _NO_STORE, lacking)
-
-
-def _awaits_uploads(partition: Partition, image: MetadataImage) -> bool:
-    if not partition.log.config.remote_storage_enable or not is_recovered(image, partition.topic_id):
-        return False
-    listed_end = image.remote_logs.get(partition.key, EMPTY_REMOTE_LOG).next_offset
-    was_absent = not listed_end and recovered_end_offset(image, *partition.key) == 0
-    return was_absent or partition.log.log_start_offset > listed_end
 
 
 def _finding(node_id: int, kind: Kind, problem: str, advice: str, partitions: list[Partition]) -> Finding:

@@ -13,7 +13,7 @@ from millstream.broker.durability import Committer, IntervalCommitter, PageCache
 from millstream.broker.event_loop.background import BackgroundTasks, WorkerQueue
 from millstream.broker.health.findings import Finding
 from millstream.broker.health.replicas import damage_findings, stalled_findings, unknown_findings
-from millstream.broker.health.tiering import missing_store_findings, tiering_findings
+from millstream.broker.health.tiering import tiering_findings
 from millstream.broker.log import LogConfigs
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.housekeeping import Housekeeping
@@ -149,8 +149,6 @@ class PartitionServices:
         yield from damage_findings(self.table.node_id, self.log_checks.problems())
         yield from stalled_findings(self.table.node_id, self.replication.stalled)
         yield from tiering_findings(self.table.node_id, self.tiering)
-        if self.tiering is None:
-            yield from missing_store_findings(self.table.node_id, self.table, self._core.publisher.image)
         if (logs := self._storage.logs).unassigned:
             on_disk = {*map(str, logs.logs.values()), *(f"{topic}-{index}" for topic, index in logs.offline)}
             unused = on_disk.intersection(logs.unassigned).difference(map(str, self.table))

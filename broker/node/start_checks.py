@@ -13,8 +13,8 @@ be restored. What is missing is never a reason to begin a new cluster:
 
 A controller that has lost its log has also lost its votes. It must not vote again under the same directory id.
 
-After these checks, a start can fail for only two reasons: the disk fails during recovery, or another process takes the
-node's port. In both cases, the data is as safe as after a crash.
+After these checks, a start can still fail: the disk fails during recovery, another process takes the node's port, or
+the partitions do not fit the metadata of a restored or recovered cluster. The data is then as safe as after a crash.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from __future__ import annotations
 import asyncio
 import os
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 
 from millstream.broker.cluster import (
@@ -41,7 +41,14 @@ from millstream.broker.log import (
     is_partition_file,
     remove_paths,
 )
-from millstream.broker.metadata import EMPTY_IMAGE, MetadataImage
+from millstream.broker.metadata import (
+    EMPTY_IMAGE,
+    EMPTY_REMOTE_LOG,
+    MetadataImage,
+    is_recovered,
+    name_partitions,
+    recovered_end_offset,
+)
 from millstream.broker.metadata_log import (
     MetaProperties,
     WrongDirectory,
@@ -56,6 +63,7 @@ from millstream.broker.node.listeners import NodeListeners
 from millstream.broker.node.newer_formats import refuse_newer_entries, refuse_newer_files
 from millstream.broker.node.optional_parts import OptionalParts
 from millstream.broker.node.security import NodeSecurity
+from millstream.broker.partition import Partition
 from millstream.broker.platform.disk_reserve import RESERVE_FILE
 from millstream.broker.platform.free_space import FreeSpace
 from millstream.broker.platform.host_names import HostNames
@@ -213,6 +221,28 @@ def unreadable_remote_logs(image: MetadataImage, config: BrokerConfig) -> str:
         "to true, and rsm.config.url to that store. A restored copy may use the store of its original: it reads "
         "those objects and deletes none. To turn tiered storage off, first turn it off for each topic"
     )
+
+
+def refuse_missing_store(partitions: Iterable[Partition], image: MetadataImage, config: BrokerConfig) -> None:
+    """Raises WrongDirectory if tiered storage is off, although the store may have records that the metadata has lost.
+
+    Consumers and queues would skip those records."""
+    if config.remote_log_storage_system_enable:
+        return
+    if lacking := [str(each) for each in partitions if _awaits_uploads(each, image)]:
+        raise WrongDirectory(
+            f"the recovered partitions {name_partitions(lacking)} may have records in an object store. Set "
+            "remote.log.storage.system.enable=true and the former rsm.config.* settings. To give those records up, "
+            "start with an empty directory as the store, and turn tiered storage off for their topics"
+        )
+
+
+def _awaits_uploads(partition: Partition, image: MetadataImage) -> bool:
+    if not partition.log.config.remote_storage_enable or not is_recovered(image, partition.topic_id):
+        return False
+    listed_end = image.remote_logs.get(partition.key, EMPTY_REMOTE_LOG).next_offset
+    was_absent = not listed_end and recovered_end_offset(image, *partition.key) == 0
+    return was_absent or partition.log.log_start_offset > listed_end
 
 
 async def _find_cluster(found: DataDirectory, config: BrokerConfig, platform: Platform, security: NodeSecurity) -> None:

@@ -87,7 +87,6 @@ class Doubt(Enum):
     NOT_FOUND = auto()
     LATER_RECORDS = auto()  # after the end of the local log
     MORE_PARTITIONS = auto()
-    NOT_TIERED = auto()  # according to metadata from a backup
 
 
 class TieredStorage(Protocol):

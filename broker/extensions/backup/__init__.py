@@ -13,7 +13,6 @@ from millstream.broker.extensions.backup.manifest import Manifest
 from millstream.broker.extensions.backup.reconciling import Reconciled
 from millstream.broker.extensions.backup.recovering import (
     Recovered,
-    main_directory_of,
     recover_partitions,
     set_recovered_user,
 )
@@ -28,7 +27,6 @@ __all__ = [
     "check_backup",
     "clone_backup",
     "create_backup",
-    "main_directory_of",
     "recover_partitions",
     "restore_backup",
     "set_recovered_user",

@@ -169,6 +169,8 @@ def recover_partitions(
         locks = [_lock(data, releases)]
         main = _identity(data, node_id)
         _require_lost_metadata(data)
+        if not only_check:
+            _require_main_directory(data)
         others = _other_processes(data, main.node_id)
         locks += [_lock(directory, releases) for directory in others]
         # The main process is written last: until then, the node does not start, and the command can be repeated.
@@ -226,10 +228,11 @@ def set_recovered_user(data: str, user: str, password: str, mechanisms: Sequence
         append_as_only_voter(OsFilesystem(), log, node.node_id, records)
 
 
-def main_directory_of(data: str) -> Path | None:
-    """The node's data directory, if `data` is that of one of its additional processes."""
+def _require_main_directory(data: str) -> None:
+    """A process that is recovered alone would be a cluster of its own, and could not run with the others."""
     parent = Path(os.path.abspath(data)).parent
-    return parent.parent if parent.name == PROCESSES_DIRECTORY and (parent.parent / LOCK_FILE).exists() else None
+    if parent.name == PROCESSES_DIRECTORY and (parent.parent / LOCK_FILE).exists():
+        raise WrongDirectory(f"{data} belongs to one of several processes: recover them with --data {parent.parent}")
 
 
 def _lock(directory: str, releases: ExitStack) -> DirectoryLock:

@@ -157,8 +157,8 @@ def _require_complete(checked: Checked, backups: Sequence[str], *, as_new_cluste
             f"{names} {what} records of {name_partitions(gaps.lost)}. They may have moved while it was made. Use "
             "another backup, or restore the rest with --accept-loss"
         )
-    # A replica that has moved away can still be in the backup. It is restored, but it is not complete.
-    if as_new_cluster and (lacking := list(dict.fromkeys([*gaps.elsewhere, *checked.missing]))):
+    # A replica that has moved away, or was not in sync, can be in the backup. It is restored, but it is not complete.
+    if as_new_cluster and (lacking := list(dict.fromkeys([*gaps.elsewhere, *gaps.behind, *checked.missing]))):
         raise StorageError(
             f"the new cluster would lack the records of {count_text(len(lacking), 'partition')} that only other nodes "
             f"have: {name_partitions(lacking)}. Name the backups of those nodes too, or restore the rest with "

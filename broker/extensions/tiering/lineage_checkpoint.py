@@ -4,7 +4,7 @@ The file has all tiered partitions of the cluster, because `recover` also create
 It is written when a partition or an owner is new. An upload changes nothing, and an expiry waits for the next `flush`.
 
 Metadata from a backup may not know that a topic is tiered. If this node has deleted uploaded records of such a topic,
-its lineage stays for `recover`, until the operator gives these records up.
+it refuses to start, and its lineage stays for `recover`.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from millstream.broker.metadata import (
     owner_of,
 )
 from millstream.broker.metadata_log import WrongDirectory
-from millstream.broker.partition import Partition, PartitionTable
+from millstream.broker.partition import PartitionTable
 from millstream.wal import Filesystem, StorageError
 
 logger = logging.getLogger(__name__)
@@ -58,7 +58,6 @@ class LineageCheckpoint:
         self._publisher = publisher
         self._partitions = partitions
         self._lineages: Lineages = {}
-        self._unlisted: dict[bytes, list[Partition]] = {}
         self._is_changed = False
         self._has_failed = False
         self._is_closed = False
@@ -67,7 +66,8 @@ class LineageCheckpoint:
     def open(self, *, may_lack_topics: bool) -> None:
         """Read the file and begin to renew it, once the broker has joined its cluster.
 
-        `may_lack_topics`: the metadata is older than the disk, so the topics that it lacks keep their lineages."""
+        `may_lack_topics`: the metadata is older than the disk, so the topics that it lacks keep their lineages.
+        Raises WrongDirectory."""
         image = self._publisher.image
         try:
             stored = read_lineages(self._filesystem, self._directory, image.cluster_id) or {}
@@ -76,7 +76,8 @@ class LineageCheckpoint:
             stored = {}
         self._lineages = {key: each for key, each in stored.items() if may_lack_topics or key in image.topics_by_id}
         for topic in image.topics_by_id.values():
-            self._find_unlisted(image, topic)
+            self._refuse_unlisted(image, topic)
+        for topic in image.topics_by_id.values():
             self._renew_topic(image, topic)
         self._publisher.subscribe(self._metadata_updated)
         self._is_changed = True
@@ -84,10 +85,6 @@ class LineageCheckpoint:
 
     def of(self, topic_id: bytes, index: int) -> Lineage:
         return lineage_of(self._lineages, topic_id, index)
-
-    def unlisted(self) -> list[Partition]:
-        """The replicas with records that are only in the store, although the metadata does not call them tiered."""
-        return [partition for of_topic in self._unlisted.values() for partition in of_topic]
 
     async def flush(self) -> None:
         """Wait until the file has all changes. A failure is only logged, and the next call tries again."""
@@ -99,27 +96,24 @@ class LineageCheckpoint:
         self._is_closed = True
         await self.flush()
 
-    def _find_unlisted(self, image: MetadataImage, topic: TopicImage) -> None:
+    def _refuse_unlisted(self, image: MetadataImage, topic: TopicImage) -> None:
         former = self._former_metadata
         # If the former metadata agrees with the file, tiering was turned off while this node was down.
         if topic.topic_id not in former.topics_by_id or is_tiered_topic(former, topic) or _is_decided(image, topic):
             return
         for index, partition in self._partitions.of_topic(topic.name).items():
-            start_offset, end_offset = self.of(topic.topic_id, index).start_offset, partition.log.log_start_offset
-            if start_offset is not None and start_offset < end_offset:
-                self._unlisted.setdefault(topic.topic_id, []).append(partition)
-                logger.error(
-                    "%s cannot take remote records back: the metadata is from before its topic was tiered, and lacks "
-                    "the uploads from offset %d on",
-                    partition,
-                    start_offset,
+            start_offset = self.of(topic.topic_id, index).start_offset
+            if start_offset is not None and start_offset < partition.log.log_start_offset:
+                raise WrongDirectory(
+                    f"the metadata is from before {topic.name} was tiered, so consumers would skip its records in the "
+                    "object store. Take the metadata from a newer backup, or remove it and run `millstream recover`. "
+                    f"To give those records up, remove {self._directory}/{LINEAGE_FILE}"
                 )
 
     def _metadata_updated(self, delta: MetadataDelta, image: MetadataImage) -> None:
         if self._is_closed:
             return
         for topic in delta.deleted_topics:
-            self._unlisted.pop(topic.topic_id, None)
             self._set(topic.topic_id, ())
         names = {topic.name for topic in delta.created_topics}
         names.update(change.topic.name for change in delta.partition_changes if change.previous is None)
@@ -129,14 +123,11 @@ class LineageCheckpoint:
         for topic in filter(None, map(image.topics_by_name.get, sorted(names))):
             self._renew_topic(image, topic)
         for (topic_id, index), log in delta.changed_remote_logs.items():
-            if index < len(self._lineages.get(topic_id, ())) and topic_id not in self._unlisted:
+            if index < len(self._lineages.get(topic_id, ())):
                 self._renew_partition(image, topic_id, index, log)
 
     def _renew_topic(self, image: MetadataImage, topic: TopicImage) -> None:
         topic_id, count = topic.topic_id, len(topic.partitions)
-        if topic_id in self._unlisted and not _is_decided(image, topic):
-            return
-        self._unlisted.pop(topic_id, None)
         if is_tiered_topic(image, topic):
             listed = [self._renewed(image, topic_id, index) for index in range(count)]
             self._set(topic_id, (*listed, *self._lineages.get(topic_id, ())[count:]))

@@ -1,8 +1,9 @@
-"""Health names the uploads for which no leader searches."""
+"""A node refuses to start if no leader would search for its uploads."""
 
 import pytest
 
 from millstream.broker.health.findings import Kind
+from simulation.machines.broker import DATA_DIRECTORY
 from simulation.procedures.site import METADATA, SIZES, TIERED
 
 pytestmark = pytest.mark.exhaustive
@@ -28,44 +29,47 @@ def recover(site, node):
     site.run_on_files(node, "recover")
     site.configure(node, first=node)
     site.use(node)
-    site.start(node)
+
+
+def refusal(site, node):
+    node.start()
+    site.until("it has refused", lambda: node.failure)
+    failure = str(node.failure)
+    site.kill(node)
+    return failure
 
 
 def restore_metadata_from_before_tiering(site):
-    nodes = site.begin()
-    site.create("orders", "1:2", SIZES)
-    backups = {node: site.copy(node, METADATA) for node in nodes}
+    [node] = site.begin(nodes=1)
+    site.create("orders", "1", SIZES)
+    backup = site.copy(node, METADATA)
     site.run(f"{ALTER} --set remote.storage.enable=true")
-    upload(site, nodes[1])
-    site.kill(*nodes)
-    for node, files in backups.items():
-        site.replace(node, METADATA, files)
-    site.start(*nodes)
-    return nodes
+    upload(site, node)
+    site.kill(node)
+    site.replace(node, METADATA, backup)
+    return node
 
 
-def test_uploads_that_old_metadata_lacks_are_named_until_recover_brings_them_back(site):
-    nodes = restore_metadata_from_before_tiering(site)
-    assert unclaimed(site) == {"orders-0"}
-    site.kill(*nodes)
-    site.start(*nodes)
-    assert unclaimed(site) == {"orders-0"}
+def test_metadata_from_before_tiering_is_refused_until_recover_brings_the_uploads_back(site):
+    node = restore_metadata_from_before_tiering(site)
+    assert all("from before orders was tiered" in refusal(site, node) for _ in range(2))
 
-    recover(site, nodes[0])
+    recover(site, node)
+    site.start(node)
 
     assert ("".join(site.read(ORDERS).values()), unclaimed(site)) == ("abcdef", set())
 
 
-@pytest.mark.parametrize("setting", ["remote.log.delete.on.disable", "remote.storage.enable"])
-def test_warning_ends_when_the_uploads_that_old_metadata_lacks_are_given_up(site, setting):
-    restore_metadata_from_before_tiering(site)
+def test_node_starts_when_the_uploads_that_old_metadata_lacks_are_given_up(site):
+    node = restore_metadata_from_before_tiering(site)
 
-    site.run(f"{ALTER} --set {setting}=true")
+    site.remove(node, f"{DATA_DIRECTORY}/object-lineage")
+    site.start(node)
 
-    assert not unclaimed(site)
+    assert "".join(site.read(ORDERS).values()).endswith("f")
 
 
-def test_nothing_is_named_when_tiering_was_turned_off_while_the_node_was_down(site):
+def test_node_starts_when_tiering_was_turned_off_while_the_node_was_down(site):
     _, node, _ = site.begin()
     site.create("orders", "1:2", TIERED)
     upload(site, node)
@@ -78,7 +82,7 @@ def test_nothing_is_named_when_tiering_was_turned_off_while_the_node_was_down(si
     assert not unclaimed(site)
 
 
-def test_recovered_node_without_its_store_names_only_the_partitions_that_may_lack_records(site):
+def test_recovered_node_needs_its_store_until_the_uploads_are_given_up(site):
     node, _, _ = site.begin()
     site.create("orders", "1,2,1", TIERED)
     site.create("local", "1")
@@ -90,6 +94,12 @@ def test_recovered_node_without_its_store_names_only_the_partitions_that_may_lac
 
     recover(site, node)
 
-    assert unclaimed(site) == {"orders-0", "orders-1"}
+    assert "partitions orders-0, orders-1 may have records" in refusal(site, node)
+    site.change(node, {"remote.log.storage.system.enable": "true"})
+    site.start(node)
+    assert "".join(site.read(ORDERS).values()) == "abcdef"
     site.run(TURN_OFF)
-    assert not unclaimed(site)
+    site.until("they are given up", lambda: not any(each.segments for each in node.image.remote_logs.values()))
+    site.kill(node)
+    site.change(node, {"remote.log.storage.system.enable": "false"})
+    site.start(node)

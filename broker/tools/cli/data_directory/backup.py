@@ -18,7 +18,7 @@ from millstream.broker.metadata_log import WrongDirectory
 from millstream.broker.platform.data_directory import DirectoryInUse
 from millstream.broker.text import size_text
 from millstream.broker.tools.cli.options import Json
-from millstream.broker.tools.cli.output import counted, progress_bar, say, show_json, show_result, show_rows, warn
+from millstream.broker.tools.cli.output import counted, progress_bar, say, show_json, show_result, show_rows
 
 if TYPE_CHECKING:
     from millstream.broker.extensions.backup import Checked, Completeness, Manifest, Reconciled, Recovered
@@ -281,15 +281,10 @@ def recover(
       millstream recover --data /var/lib/millstream --check
       millstream recover --data /var/lib/millstream
     """
-    from millstream.broker.extensions.backup import main_directory_of, recover_partitions
+    from millstream.broker.extensions.backup import recover_partitions
 
     with errors_of_directories(), progress_bar("Reading", total=size_of(data)) as advance:
         recovered = recover_partitions(data, advance, node_id=node_id, only_check=check)
-    if main := main_directory_of(data):
-        warn(
-            f"{data} belongs to one of several processes. Once recovered alone, it is a separate cluster, and cannot "
-            f"run with the others. To recover all of them, use --data {main}"
-        )
     if as_json:
         show_json(_recovered_as_object(recovered))
         return

@@ -11,6 +11,7 @@ from support.processes.backups import as_earlier_release, once_after
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer, read_partition
 from support.processes.ports import free_run_of_ports
+from support.thread_node import controller_and_brokers
 from support.waiting import wait_until
 
 from millstream.broker.extensions.backup import create_backup
@@ -120,3 +121,19 @@ def test_missing_directory_fails_the_backup_and_the_check(start_broker, tmp_path
     assert "it lacks records of orders-0" in message("restore", backup, "--check", code=1)
     assert "lacks records of orders-0" in message("backup", tmp_path / "second", "--data", node.data_directory, code=1)
     assert "is not a complete backup" in message("restore", tmp_path / "second", "--check", code=1)
+
+
+@pytest.mark.exhaustive
+def test_new_cluster_from_a_replica_that_was_not_in_sync_needs_accept_loss(tmp_path, message):
+    controller, two, three = controller_and_brokers(tmp_path)
+    with controller, two:
+        with three:
+            two.create("orders", "a", assignment=[[2, 3]])
+        two.write("orders", "b")
+    for node in (two, three):
+        message("backup", node.directory / "backup", "--data", node.data)
+    restore = ("restore", three.directory / "backup", "--check", "--as-new-cluster")
+
+    assert "only other nodes have: orders-0" in message(*restore, code=1)
+    message(*restore, "--accept-loss")
+    message(*restore, two.directory / "backup")

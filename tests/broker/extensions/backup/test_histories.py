@@ -220,21 +220,6 @@ def test_topic_whose_tiering_was_turned_off_stays_local(live):
     assert recover_partitions(str(live.data)).tiered == []
 
 
-def test_recovered_node_without_its_store_accepts_topic_settings_and_gets_the_records_later(live):
-    live.upload("ab")
-    live.stop()
-    shutil.rmtree(live.data / "metadata")
-    recover_partitions(str(live.data))
-
-    live.settings["remote.log.storage.system.enable"] = "false"
-    live.start().alter("retention.bytes=1000000")
-    live.stop()
-
-    live.settings["remote.log.storage.system.enable"] = "true"
-    live.start().wait_for_search()
-    assert live.read(TOPIC) == "ab"
-
-
 def test_start_replaces_a_damaged_lineage(live):
     live.upload("ab")
     live.stop()

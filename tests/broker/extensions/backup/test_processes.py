@@ -135,11 +135,11 @@ def test_recovery_changes_nothing_when_it_checks_or_is_refused(data, message):
     assert tree(data) == before
 
 
-def test_process_is_recovered_alone_with_a_warning_and_then_with_the_others(node, data, message):
+def test_process_is_only_recovered_with_the_others(node, data, message):
     shutil.rmtree(data / "processes/1/metadata")
 
-    assert "one of several processes" in message("recover", "--data", data / "processes/1")
-    assert "one of several processes" not in message("recover", "--data", data)
+    assert "one of several processes" in message("recover", "--data", data / "processes/1", code=1)
+    message("recover", "--data", data)
 
     assert_continues_after(node, b"early", b"late")
 
