@@ -15,7 +15,7 @@ from pathlib import Path
 
 from millstream.broker.extensions.backup.manifest import METADATA, Manifest, read_manifest
 from millstream.broker.extensions.backup.restoring import check_backup, crc_of, with_replicas_on
-from millstream.broker.log import RESTORED
+from millstream.broker.log import KEEP_OLD_RECORDS, RESTORED
 from millstream.broker.metadata_log import (
     MetaProperties,
     begin_new_cluster,
@@ -48,6 +48,7 @@ def clone_backup(backup: str, directories: Mapping[int, str]) -> None:
         properties = MetaProperties(cluster_id, node_id, uuid_text(new_uuid()))
         write_meta_properties(filesystem, data, properties)
         Path(data, RESTORED).touch()
+        Path(data, KEEP_OLD_RECORDS).unlink(missing_ok=True)  # tests decide when retention applies
 
 
 def _copy_files(backup: str, manifest: Manifest, data: str) -> None:
