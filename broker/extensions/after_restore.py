@@ -17,7 +17,6 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
-from itertools import chain
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets
@@ -58,8 +57,8 @@ async def keep_old_records(services: Services, forwarder: Forwarder, disk: Disk)
     exceeded: dict[str, set[str]] = {}
     for partition in list(services.partitions):
         if partition.log.is_open and not is_internal(partition.topic):
-            limits = await awaited(partition.log.without_blocking(partial(_exceeded_limits, partition, now_ms)))
-            exceeded.setdefault(partition.topic, set()).update(limits)
+            found = await awaited(partition.log.without_blocking(partial(_exceeded_limits, partition, now_ms)))
+            exceeded.setdefault(partition.topic, set()).update(found)
     for topic, limits in exceeded.items():
         while limits:
             try:
@@ -80,13 +79,13 @@ def _exceeded_limits(partition: Partition, now_ms: int) -> list[str]:
     log, remote = partition.log, partition.whole.remote
     config, kept_offset = log.config, max(log.log_start_offset, remote.end_offset)
     local = [each for index, each in enumerate(log.segments) if log.segment_end_offset(index) > kept_offset]
-    oldest = next(chain(remote.segments, local), None)
-    if oldest is None or not oldest.size_bytes or not config.delete:
+    sizes = [each.size_bytes for each in remote.segments] + [each.size_bytes for each in local]
+    if not any(sizes) or not config.delete:
         return []
-    size_bytes = sum(each.size_bytes for each in chain(remote.segments, local))
+    oldest = remote.segments[0] if remote.segments else local[0]
     is_exceeded = {
         "retention.ms": 0 <= config.retention_ms < now_ms - oldest.age_timestamp,
-        "retention.bytes": 0 <= config.retention_bytes <= size_bytes - oldest.size_bytes,
+        "retention.bytes": 0 <= config.retention_bytes <= sum(sizes[1:]),
     }
     return [name for name in is_exceeded if is_exceeded[name]]
 
