@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import json
 import random
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, Protocol
@@ -32,6 +32,9 @@ from millstream.protocol.messages.internal import SchemaRegistryRequest, SchemaR
 # How many schemas one request lists. It is small, so that the response does not block the node's other clients for
 # long.
 PAGE_SCHEMAS = 100
+# The search for subjects that a registry does not list ends after so many ids in a row that no subject has.
+UNUSED_IDS_MAX = 250
+ID_END = 2**31
 # The fields of a schema that are copied besides its text. Confluent's registry derives the GUID from the others.
 FIELDS = ("schemaType", "references", "metadata", "ruleSet", "guid")
 # Settings that a registry may refuse. The others, such as the compatibility level, are then copied without them.
@@ -255,8 +258,41 @@ def _read_all(registry: Registry, parameters: str) -> dict[Version, Schema]:
 
 
 def _read_by_subject(registry: Registry) -> dict[Version, dict[str, Any]]:
+    subjects, may_be_cut = _list_subjects(registry)
+    found = _read_subjects(registry, subjects)
+    if may_be_cut:
+        ids = {schema["id"] for schema in found.values()}
+        highest = max(ids, default=0)
+        for numbers in (range(highest, 0, -1), range(highest + 1, ID_END)):
+            others = _subjects_of_ids(registry, (each for each in numbers if each not in ids))
+            found |= _read_subjects(registry, set(others).difference(subjects))
+    return found
+
+
+def _list_subjects(registry: Registry) -> tuple[Collection[str], bool]:
+    """The subjects, and whether the list may be cut, because it is long and the registry has no pages.
+
+    Apicurio 2 ignores `offset` and `limit`, and ends the list after 1,000 subjects without a sign."""
+    subjects: dict[str, None] = {}
+    while page := registry.ask("GET", f"/subjects?deleted=true&offset={len(subjects)}&limit={PAGE_SCHEMAS}"):
+        if subjects.keys() >= set(page):
+            return subjects, len(subjects) >= PAGE_SCHEMAS
+        subjects |= dict.fromkeys(page)
+    return subjects, False
+
+
+def _subjects_of_ids(registry: Registry, numbers: Iterable[int]) -> Iterator[str]:
+    unused = 0
+    for number in numbers:
+        versions = registry.ask("GET", f"/schemas/ids/{number}/versions") or ()
+        yield from (each["subject"] for each in versions)
+        if (unused := 0 if versions else unused + 1) >= UNUSED_IDS_MAX:
+            return
+
+
+def _read_subjects(registry: Registry, subjects: Iterable[str]) -> dict[Version, dict[str, Any]]:
     found = {}
-    for subject in registry.ask("GET", "/subjects?deleted=true") or ():
+    for subject in subjects:
         path = f"{_path('subjects', subject)}/versions"
         visible = registry.ask("GET", path) or ()
         for version in registry.ask("GET", f"{path}?deleted=true") or ():

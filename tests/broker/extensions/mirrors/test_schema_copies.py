@@ -14,6 +14,7 @@ from millstream.broker.client.registry import read_answer
 from millstream.broker.coordination import NO_TRANSACTION
 from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.mirrors.sync.schema_copies import (
+    PAGE_SCHEMAS,
     copy_configs,
     copy_schemas,
     end_import,
@@ -117,6 +118,38 @@ def test_schemas_are_found_by_subject_when_the_registry_cannot_list_them() -> No
     source, target = filled(Registry(can_list=False)), Registry()
     assert copied(source, target) == []
     assert target.schemas == source.schemas
+
+
+class Apicurio(Registry):
+    """Lists the subjects that were created first. Only version 3 `has_pages`."""
+
+    def __init__(self, *, has_pages: bool) -> None:
+        super().__init__(can_list=False)
+        self._has_pages = has_pages
+
+    def ask(self, method: str, path: str, body: Any = None) -> Any:
+        if path.startswith("/subjects?") and not (self._has_pages and "limit=" in path):
+            return list(self._state.subjects)[:PAGE_SCHEMAS]
+        return super().ask(method, path, body)
+
+
+@pytest.mark.parametrize("has_pages", [False, True])
+@pytest.mark.parametrize("unlisted", [0, 30])
+def test_subjects_are_copied_that_the_list_of_the_source_lacks(unlisted: int, has_pages: bool) -> None:
+    source, target = Apicurio(has_pages=has_pages), Registry()
+    source.ask("PUT", "/config", {"compatibility": "NONE"})
+    count = PAGE_SCHEMAS + unlisted
+    for size in range(count):
+        # The id of the second version of a listed subject is between those of the unlisted ones.
+        source.register("s0" if size == PAGE_SCHEMAS + 9 else f"s{size}", fixed(size))
+
+    assert len(missing_schemas(source, target)) == count
+    assert copied(source, target) == []
+    assert target.schemas == source.schemas
+
+
+def fixed(size: int) -> str:
+    return json.dumps({"type": "fixed", "name": "F", "size": size + 1})
 
 
 class Interrupted(Registry):
