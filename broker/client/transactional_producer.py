@@ -121,7 +121,7 @@ class TransactionalProducer:
         self._transactional_id = transactional_id
         self._sequences: dict[TopicPartition, int] = {}
         self._added: set[TopicPartition] = set()
-        self._producer_id, self._producer_epoch = client.retry(self._initialize, interval_s=RETRY_S)
+        self.producer_id, self._producer_epoch = client.retry(self._initialize, interval_s=RETRY_S)
 
     def add(self, partitions: Set[TopicPartition]) -> Written:
         """Add partitions to the transaction. Those that cannot be added now are in `refused` of the result."""
@@ -142,7 +142,7 @@ class TransactionalProducer:
         `extra_wait_s` is added to the timeout of the client, for large batches on a slow link."""
         written = self.add(batches.keys())
         encoded = {
-            one: encode(self._producer_id, self._producer_epoch, self._sequences.get(one, 0))
+            one: encode(self.producer_id, self._producer_epoch, self._sequences.get(one, 0))
             for one, encode in batches.items()
             if one not in written.refused
         }
@@ -165,7 +165,7 @@ class TransactionalProducer:
         self._client.retry(lambda: self._send_offsets(group, offsets))
         self._client.retry(self._commit, interval_s=RETRY_S)
         # The coordinator grants the next epoch only after it has written the markers.
-        self._producer_id, self._producer_epoch = self._client.retry(self._initialize, interval_s=RETRY_S)
+        self.producer_id, self._producer_epoch = self._client.retry(self._initialize, interval_s=RETRY_S)
         self._added.clear()
         self._sequences.clear()
 
@@ -190,7 +190,7 @@ class TransactionalProducer:
             topics.setdefault(topic, AddPartitionsToTxnTopic(name=topic)).partitions.append(index)
         request = AddPartitionsToTxnRequest(
             v3_and_below_transactional_id=self._transactional_id,
-            v3_and_below_producer_id=self._producer_id,
+            v3_and_below_producer_id=self.producer_id,
             v3_and_below_producer_epoch=self._producer_epoch,
             v3_and_below_topics=list(topics.values()),
         )
@@ -252,7 +252,7 @@ class TransactionalProducer:
     def _add_group(self, group: str) -> None:
         request = AddOffsetsToTxnRequest(
             transactional_id=self._transactional_id,
-            producer_id=self._producer_id,
+            producer_id=self.producer_id,
             producer_epoch=self._producer_epoch,
             group_id=group,
         )
@@ -272,7 +272,7 @@ class TransactionalProducer:
         request = TxnOffsetCommitRequest(
             transactional_id=self._transactional_id,
             group_id=group,
-            producer_id=self._producer_id,
+            producer_id=self.producer_id,
             producer_epoch=self._producer_epoch,
             topics=list(topics.values()),
         )
@@ -285,7 +285,7 @@ class TransactionalProducer:
     def _commit(self) -> None:
         request = EndTxnRequest(
             transactional_id=self._transactional_id,
-            producer_id=self._producer_id,
+            producer_id=self.producer_id,
             producer_epoch=self._producer_epoch,
             committed=True,
         )

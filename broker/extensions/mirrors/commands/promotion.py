@@ -100,7 +100,7 @@ async def change_topics(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
 async def _after_promotion(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
     checks, matches = _checks(mirrors, command.name), matcher(command.topics, "")
     if command.action == COPY_LATE:
-        outcome = await checks.append_late_records(matches)
+        outcome = await checks.append_late_records(matches, accept_loss=command.accept_loss)
         outcome.messages += [SENT_BACK] if outcome.appended and checks.is_sent_back(matches) else []
         return outcome
     late, doubts = await checks.late_records(matches, BRIEFLY_S if command.action == COMPARE_BRIEFLY else None)
@@ -140,6 +140,8 @@ async def _change_state(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
     outcome = Outcome(topics=[topic.name for topic in topics], messages=not_copied)
     if command.action == "promote":
         await _prepare_promotion(mirrors, command, topics, outcome)
+    if command.action == "resume" and not command.accept_loss:
+        await _keep_restored_records(mirrors, command.name, topics)
     if command.action == "recover" and command.dry_run:
         failed = [
             (topic.name, each.partition) for topic in topics for each in topic.partitions if each.state == "FAILED"
@@ -153,6 +155,26 @@ async def _change_state(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
         outcome.messages[:0] = at_risk(topics, mirrors.services.metadata.image)
         outcome.left_out = _left_out(mirrors, command.name, status.topics)
     return outcome
+
+
+async def _keep_restored_records(mirrors: Mirrors, name: str, topics: Sequence[TopicStatus]) -> None:
+    """Raises KafkaError if a restored copy would lose records, because a copy deletes what its source has deleted."""
+    image, names = mirrors.services.metadata.image, {topic.name for topic in topics}
+    partitions = [
+        (topic.name, index)
+        for copy in image.mirror_topics.values()
+        if copy.state == MirrorState.PAUSED and copy.reason  # only a restore gives a reason for a pause
+        if (topic := image.topics_by_id.get(copy.topic_id)) is not None and topic.name in names
+        for index in range(len(topic.partitions))
+    ]
+    if losses := await _checks(mirrors, name).planned_deletions(partitions):
+        more = f" So may {len(losses) - NAMED_MAX} more partitions." if len(losses) > NAMED_MAX else ""
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            f"nothing was resumed, to keep restored records. {' '.join(losses[:NAMED_MAX])}{more} To keep them for "
+            f"good: `millstream mirrors failover {name}`. To give them up: `millstream mirrors resume {name} "
+            "--accept-loss`",
+        )
 
 
 def _left_out(mirrors: Mirrors, name: str, topics: Sequence[TopicStatus]) -> list[str]:

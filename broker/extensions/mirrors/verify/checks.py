@@ -81,13 +81,17 @@ class Checks:
         except TimeoutError:
             raise KafkaError(ErrorCode.INVALID_REQUEST, "the source does not answer in time") from None
 
-    async def append_late_records(self, matches: Callable[[str], bool]) -> Outcome:
+    async def append_late_records(self, matches: Callable[[str], bool], *, accept_loss: bool) -> Outcome:
         """Append the records that the source got after the promotion, to the topics whose names `matches` accepts."""
         name = self._mirror.name
         ends = promoted(self._services.metadata.image, name, matches)
         if not ends:
             raise KafkaError(ErrorCode.INVALID_REQUEST, f"no matching copy of {name} is promoted, so no record is late")
-        return await self._on_both(lambda *both: LateRecords(self._settings, ends, *both).append(name, APPENDING_S_MAX))
+        return await self._on_both(
+            lambda *both: LateRecords(self._settings, ends, *both).append(
+                name, APPENDING_S_MAX, accept_loss=accept_loss
+            )
+        )
 
     def is_sent_back(self, matches: Callable[[str], bool]) -> bool:
         """Whether a mirror of this cluster writes to the source of one of these promoted copies."""

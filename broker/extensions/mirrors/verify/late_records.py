@@ -26,7 +26,7 @@ from millstream.broker.client.consumer import Progress, consume, fetch_batch, fe
 from millstream.broker.client.errors import check
 from millstream.broker.client.mirrors import LATE, TABLE_TOPIC, Outcome, Skipped
 from millstream.broker.client.offsets import end_offsets, first_offsets
-from millstream.broker.client.retention import RetentionCheck
+from millstream.broker.client.retention import POLICY, RetentionCheck
 from millstream.broker.client.transactional_producer import TransactionalProducer, encode_records
 from millstream.broker.extensions.mirrors.outgoing.offsets import Key
 from millstream.broker.extensions.mirrors.outgoing.records import batches_of
@@ -42,6 +42,10 @@ PROGRESS_TOPIC = "__mirror_late_records"
 PROGRESS = (PROGRESS_TOPIC, 0)
 # How many fetches a quick check for late records makes for each partition.
 QUICK_FETCHES = 2
+OVERWRITES = (
+    "the topic is compacted and has newer records here, whose values the late records could overwrite. To append them "
+    "anyway, add --accept-loss"
+)
 _TABLE = re.compile(re.escape(TABLE_TOPIC).replace(r"\{\}", ".+"))
 
 
@@ -98,7 +102,7 @@ class LateRecords:
         The source may have committed such a transaction later, so the two sides can differ from here on."""
         return min(self._aborted(target).values(), default=self._ends[target])
 
-    def append(self, name: str, seconds_max: float) -> Outcome:
+    def append(self, name: str, seconds_max: float, *, accept_loss: bool) -> Outcome:
         """Append late records to their copies. The outcome `has_more` if time ran out."""
         until_s = time.monotonic() + seconds_max
         existing = partition_counts(self._own, [PROGRESS_TOPIC]).get(PROGRESS_TOPIC)
@@ -107,6 +111,9 @@ class LateRecords:
         producer = TransactionalProducer(self._own, f"millstream-mirror-late-{name}")
         outcome = Outcome()
         for tail in self._tails():
+            if not accept_loss and self._may_overwrite(tail, producer.producer_id):
+                outcome.refusals.append(f"{tail.source}: {OVERWRITES}")
+                continue
             retention = RetentionCheck(self._own, tail.target[0])
             for records, position in self._read(tail):
                 warnings = filter(None, (retention.warning(each.timestamp) for each in records))
@@ -120,6 +127,20 @@ class LateRecords:
                     outcome.has_more = True
                     return outcome
         return outcome
+
+    def _may_overwrite(self, tail: Tail, own_producer_id: int) -> bool:
+        """Whether there are late records, and the copy is compacted and has got other records since its promotion."""
+        topic, target = tail.target[0], tail.target
+        if "compact" not in (describe_topics_configs(self._own, [topic], keys=[POLICY])[topic][POLICY].value or ""):
+            return False
+        start = max(tail.promoted_end, first_offsets(self._own, [target])[target])
+        newer = Progress(
+            {target: start},
+            end_offsets(self._own, [target]),
+            is_wanted=lambda header: header.producer_id != own_producer_id,
+        )
+        has_newer = any(records for _, records in consume(self._own, newer))
+        return has_newer and any(records for records, _ in self._read(tail))
 
     def _append(
         self, producer: TransactionalProducer, tail: Tail, records: list[Record], position: int

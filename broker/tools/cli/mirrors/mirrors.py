@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NoReturn
+from typing import Annotated, NoReturn
 
 import typer
 
@@ -39,11 +39,18 @@ def pause(client: Client, name: Name, topics: Topics = ".*") -> None:
 
 
 @app.command("resume", cls=KafkaCommand)
-def resume(client: Client, name: Name, topics: Topics = ".*") -> None:
-    """Continue to copy after `pause`."""
+def resume(
+    client: Client,
+    name: Name,
+    topics: Topics = ".*",
+    accept_loss: Annotated[
+        bool, typer.Option("--accept-loss", help="Delete the restored records that the source no longer has.")
+    ] = False,
+) -> None:
+    """Continue to copy after `pause`, or after a restore."""
     from millstream.broker.patterns import name_matcher
 
-    outcome = _change(client, ChangeTopics(name, "resume", topics), "Resumed")
+    outcome = _change(client, ChangeTopics(name, "resume", topics, accept_loss=accept_loss), "Resumed")
     matches = name_matcher(topics)
     failed = [
         f"{topic.name}-{each.partition}"

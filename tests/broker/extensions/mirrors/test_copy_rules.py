@@ -113,6 +113,41 @@ def test_late_records_are_reported_and_appended_once(there, here, mirror, topic)
     wait_until(lambda: here.read(topic) == "acbd")
 
 
+@pytest.mark.parametrize(("policy", "newer", "appended"), [("compact", "B", 0), ("compact", "", 1), ("delete", "B", 1)])
+def test_late_record_overwrites_a_newer_value_only_on_request(there, here, mirror, topic, policy, newer, appended):
+    there.create(topic, "a", configs={"cleanup.policy": policy})
+    mirror.follow()
+    mirror.stop("failover", topic)
+    there.write(topic, "c")
+    assert mirror.change("copy-late").appended == 1
+    here.write(topic, newer)
+    there.write(topic, "b")
+
+    outcome = mirror.change("copy-late")
+
+    assert (outcome.appended, "--accept-loss" in str(outcome.refusals)) == (appended, not appended)
+    assert mirror.send(ChangeTopics(NAME, "copy-late", accept_loss=True)).appended == 1 - appended
+
+
+@pytest.mark.parametrize("deleted", [0, 2])
+def test_resuming_deletes_restored_records_only_on_request(there, tmp_path, topic, deleted):
+    with ThreadNode(tmp_path) as node, TopicMirror(there, node, topic) as mirror:
+        there.create(topic, "abc")
+        mirror.follow()
+        back_up(node)
+        restore(node, as_new_cluster=True)
+        there.write(topic, "d")
+        there.delete_before(topic, deleted)
+
+        if deleted:
+            with pytest.raises(ClientError, match=r"loses the offsets 0 to 1.*--accept-loss"):
+                mirror.change("resume")
+            assert node.read(topic) == "abc"
+        mirror.send(ChangeTopics(NAME, "resume", accept_loss=bool(deleted)))
+
+        wait_until(lambda: node.read(topic) == "abcd"[deleted:])
+
+
 def test_copy_deletes_like_its_source_and_reports_records_that_it_never_got(there, here, mirror, topic):
     there.create(topic, "ab")
     mirror.follow()
