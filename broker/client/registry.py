@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import ssl
 from base64 import b64encode
@@ -16,11 +15,9 @@ from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.hosts import host_text
 
 RESPONSE_BYTES_MAX = 64 * 1024 * 1024
-# The types of schemas and the compatibility levels as users write them. A registry has them in capitals.
-SCHEMA_TYPES = ("avro", "json", "protobuf")
+# The compatibility levels as users write them. A registry has them in capitals.
 LEVELS = ("none", *(level + suffix for level in ("backward", "forward", "full") for suffix in ("", "_transitive")))
 
-_TYPE_OF_SUFFIX = {".avsc": "avro", ".avro": "avro", ".proto": "protobuf"}
 # A comma between two addresses. One before an @ of the same address is part of a password.
 _SEPARATOR = re.compile(r",(?![^/@]*@)")
 _PATH_OF_ALL_REGISTRIES = "/subjects?limit=1"
@@ -145,8 +142,3 @@ def read_answer(
     raise RegistryRefused(
         f"the schema registry at {address} answered with status {status}{f': {reason}' if reason else ''}{advice}", code
     )
-
-
-def type_of_file(path: str) -> str | None:
-    """The type of schema that a file's name states. None for `.json`, which people also use for Avro."""
-    return _TYPE_OF_SUFFIX.get(os.path.splitext(path)[1].lower())

@@ -14,8 +14,9 @@ from millstream.broker.amounts import plain_duration
 from millstream.broker.client.acls import CONSUMER_OPERATIONS, PRODUCER_OPERATIONS, acls_for
 from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
-from millstream.broker.client.registry import LEVELS, SCHEMA_TYPES, type_of_file
-from millstream.broker.config.text_files import TextFileError, read_text_file
+from millstream.broker.client.registry import LEVELS
+from millstream.broker.client.schema_files import SCHEMA_TYPES, schema_request
+from millstream.broker.config.text_files import read_text_file
 from millstream.broker.extensions.acl_mistakes import WorkingAcls
 from millstream.broker.extensions.schemas.values.record_lines import InputFormat
 from millstream.broker.extensions.setup.description import (
@@ -211,19 +212,22 @@ def _subject(node: Node, likely: LikelyMistakes) -> Subject:
     if "file" not in given:
         raise node.mistake(f"{node.name} needs a `file` with its schema")
     path = _path(given["file"])
+    kind = given["type"].word(SCHEMA_TYPES) if "type" in given else None
     try:
-        text = read_text_file(path).replace("\r\n", "\n")
+        request = schema_request(read_text_file(path).replace("\r\n", "\n"), path, kind)
     except OSError as error:
         raise given["file"].mistake(f"cannot read {path}: {error.strerror}") from None
-    except TextFileError as error:
+    except ValueError as error:
         raise given["file"].mistake(f"{path} {error}") from None
-    kind = given["type"].word(SCHEMA_TYPES) if "type" in given else type_of_file(path)
-    if kind is None:
+    if "schemaType" not in request:
         raise node.mistake(f"{node.name} needs a `type`: {', '.join(SCHEMA_TYPES)}")
     level = given["compatibility"].word(LEVELS).upper() if "compatibility" in given else None
     referred = _named(given["references"], likely) if "references" in given else ()
     references = {each.name: _name(each, likely) for each in referred}
-    return Subject(node.place, node.name, kind.upper(), text, level, references)
+    if request.keys() & {"metadata", "ruleSet"} or (request.get("references") and not references):
+        advice = "List its `references` here. Register metadata and rules with `millstream schemas create`"
+        raise given["file"].mistake(f"{path} has more than a schema. {advice}")
+    return Subject(node.place, node.name, request["schemaType"], request["schema"], level, references)
 
 
 # --- users, ACLs and quotas ----------------------------------------------------------------------------------------

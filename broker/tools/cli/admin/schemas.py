@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Annotated, Any
+from typing import Annotated
 from urllib.parse import quote
 
 import msgspec
@@ -13,8 +13,10 @@ import typer
 
 from millstream.broker.client.client import Client, parse_addresses
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.client.registry import LEVELS, SCHEMA_TYPES, RegistryClient, RegistryRefused, type_of_file
-from millstream.broker.config.text_files import TextFileError, read_text_file
+from millstream.broker.client.registry import LEVELS, RegistryClient, RegistryRefused
+from millstream.broker.client.schema_files import SCHEMA_TYPES, SchemaRequest, schema_request
+from millstream.broker.config.text_files import read_text_file
+from millstream.broker.extensions.schemas.subjects import GLOBAL_CONTEXT, split
 from millstream.broker.tools.cli.options import (
     DEFAULT_BOOTSTRAP,
     SCHEMA_REGISTRY_VARIABLE,
@@ -42,12 +44,11 @@ app = typer.Typer(
 )
 
 Subject = Annotated[str, typer.Argument(help="Name of the subject, such as orders-value.")]
-# The body of a request that registers, finds or checks a schema.
-SchemaRequest = dict[str, Any]
+AllowNew = Annotated[bool, typer.Option("--allow-new", help="Accept a subject that has no schema yet.")]
 
 
 def _schema_options(
-    file: Annotated[str, typer.Argument(help="File with the schema.")],
+    file: Annotated[str, typer.Argument(help="File with the schema, or with a registry's request or response.")],
     kind: Annotated[
         str | None,
         typer.Option(
@@ -63,15 +64,16 @@ def _schema_options(
         ),
     ] = None,
 ) -> SchemaRequest:
+    kind = kind and _one_of(SCHEMA_TYPES, kind, "--type")
     try:
-        text = read_text_file(file).replace("\r\n", "\n")
-    except TextFileError as error:
+        request = schema_request(read_text_file(file).replace("\r\n", "\n"), file, kind)
+    except ValueError as error:
         raise InvalidArgument(f"{file} {error}") from None
-    kind = kind or type_of_file(file) or ("json" if _declares_json_schema(text) else None)
-    if kind is None:
+    if "schemaType" not in request:
         raise InvalidArgument(f"the name of {file} does not tell its type: add --type {'|'.join(SCHEMA_TYPES)}")
-    references = [_reference(each) for each in reference or ()]
-    return {"schema": text, "schemaType": _one_of(SCHEMA_TYPES, kind, "--type"), "references": references}
+    if reference:
+        request["references"] = [_reference(each) for each in reference]
+    return request
 
 
 @app.command("list")
@@ -171,6 +173,7 @@ def check(
     client: Client,
     subject: Subject,
     request: SchemaRequest,
+    allow_new: AllowNew = False,
     schema_registry: SchemaRegistry = None,
     as_json: Json = False,
 ) -> None:
@@ -181,7 +184,7 @@ def check(
       millstream schemas check orders-value order.avsc
     """
     registry = _registry(client, schema_registry)
-    versions = registry.get(f"/subjects/{_quoted(subject)}/versions")
+    versions = _versions(registry, subject, allow_new=allow_new)
     result = registry.ask("POST", f"/compatibility/subjects/{_quoted(subject)}/versions?verbose=true", request)
     if result is None:  # some registries only check against a subject that exists
         raise ClientError(f"{registry.address} cannot check this schema") if versions else _not_found(registry, subject)
@@ -206,6 +209,7 @@ def alter(
         str | None, typer.Option("--compatibility", metavar="LEVEL", help=f"One of {', '.join(LEVELS)}.")
     ] = None,
     mode: Annotated[str | None, typer.Option("--mode", metavar="MODE", help=f"One of {', '.join(MODES)}.")] = None,
+    allow_new: AllowNew = False,
     schema_registry: SchemaRegistry = None,
     as_json: Json = False,
 ) -> None:
@@ -220,8 +224,12 @@ def alter(
         raise typer.BadParameter("give exactly one of --compatibility and --mode")
     name, path, choices = ("compatibility", "/config", LEVELS) if mode is None else ("mode", "/mode", MODES)
     value = _one_of(choices, compatibility or mode or "", f"--{name}")
-    path += "" if subject is None else f"/{_quoted(subject)}"
-    _registry(client, schema_registry).ask("PUT", path, {name: value})
+    registry = _registry(client, schema_registry)
+    if subject is not None:
+        path += f"/{_quoted(subject)}"
+        if not _is_context(registry, subject):
+            _versions(registry, subject, allow_new=allow_new)
+    registry.ask("PUT", path, {name: value})
     message = f"The {name} of {subject or 'the registry'} is now {value}."
     show_result({"subject": subject, name: value}, message, as_json=as_json)
 
@@ -273,6 +281,21 @@ def _registry(client: Client, url: str | None) -> RegistryClient:
     return registry_of(client, url or DEFAULT_REGISTRY)
 
 
+def _versions(registry: RegistryClient, subject: str, *, allow_new: bool) -> list[int]:
+    """A registry accepts checks and settings for any name, so a mistyped subject would go unnoticed."""
+    versions: list[int] = registry.get(f"/subjects/{_quoted(subject)}/versions") or []
+    if not versions and not allow_new:
+        end = "" if (reason := str(_not_found(registry, subject))).endswith("?") else "."
+        raise ClientError(f"{reason}{end} If it is new, add --allow-new")
+    return versions
+
+
+def _is_context(registry: RegistryClient, subject: str) -> bool:
+    """Whether `subject` names a whole context that exists, such as `:.staging:`."""
+    context, name = split(subject)
+    return not name and context in (GLOBAL_CONTEXT, *(registry.get("/contexts") or ()))
+
+
 def _quoted(subject: str) -> str:
     if not subject.strip():
         raise InvalidArgument("the name of the subject is empty")
@@ -284,12 +307,6 @@ def _one_of(choices: Sequence[str], word: str, option: str) -> str:
     if word.lower() not in choices:
         raise typer.BadParameter(f"{word!r} is not one of {', '.join(choices)}", param_hint=option)
     return word.upper()
-
-
-def _declares_json_schema(text: str) -> bool:
-    with suppress(msgspec.DecodeError, RecursionError):
-        return "json-schema.org/" in str(msgspec.json.decode(text, type=dict).get("$schema"))
-    return False
 
 
 def _reference(text: str) -> dict[str, str | int]:

@@ -114,3 +114,17 @@ def test_patterns_have_one_time_limit_for_a_file_of_first_records(apply, cluster
     text = f"topics: {{{topic}: {{records: r.txt}}}}\nschemas: {{{topic}-value: {{file: slow.json, type: JSON}}}}"
 
     assert "takes too long" in apply(cluster, text, code=2).err
+
+
+def test_schema_in_a_wrapper_is_registered_and_checks_the_first_records(apply, cluster, registry, topic):
+    wrapper = {"schemaType": "JSON", "schema": '{"type":"integer"}'}
+    Path("request.json").write_text(json.dumps(wrapper))
+    Path("r.txt").write_text('"seven"\n')
+    text = f"schemas: {{{topic}-value: {{file: request.json, type: json}}}}\n"
+
+    assert "does not match the schema" in apply(cluster, f"{text}topics: {{{topic}: {{records: r.txt}}}}", code=2).err
+    apply(cluster, text)
+    assert registry.get_latest_version(f"{topic}-value").schema.schema_str == wrapper["schema"]
+
+    Path("request.json").write_text(json.dumps(wrapper | {"metadata": {"properties": {"owner": "shop"}}}))
+    assert "has more than a schema" in apply(cluster, text, code=2).err

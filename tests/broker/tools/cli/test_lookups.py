@@ -16,6 +16,7 @@ from support.processes.console_client import ConsoleClient
 from support.processes.ports import free_ports
 from support.thread_node import ThreadNode
 
+from millstream.broker.client.registry import RegistryClient
 from millstream.broker.tools.cli.app import run
 
 HOUR_MS = 3_600_000
@@ -279,7 +280,7 @@ def test_kafkas_tools_refuse_units(line, timed, command):
 
 
 def test_schemas_are_created_checked_described_and_deleted(schemas):
-    assert "no subject a/b yet" in schemas("check a/b order.avsc", avro(ID)).err
+    assert "no subject a/b yet" in schemas("check a/b --allow-new order.avsc", avro(ID)).err
     assert "Created version 1 of a/b" in schemas("create a/b order.avsc").err
     assert "Nothing was changed" in schemas("create a/b order.avsc").err
     assert "compatible with a/b" in schemas("check a/b order.avsc", avro(ID, NOTE)).err
@@ -310,7 +311,33 @@ def test_incompatible_schema_is_refused_until_the_level_allows_it(schemas):
     assert "read-only" in schemas("create strict order.avsc", code=1).err
     schemas("alter strict --mode readwrite")
     assert "version 2" in schemas("create strict order.avsc").err
-    schemas("check new order.avsc", "{", code=1)
+    assert "not valid" in schemas("check new --allow-new order.avsc", "{", code=1).err
+
+
+def test_mistyped_subject_is_neither_checked_nor_altered(schemas, registry):
+    schemas("create invoices-value order.avsc", avro(ID))
+    schemas("create :.staging:invoices-key order.avsc")
+
+    for line in ("check invoice-value --json order.avsc", "alter invoice-value --compatibility full"):
+        said = schemas(line, code=1)
+        assert (said.out, "Did you mean invoices-value? If it is new, add --allow-new" in said.err) == ("", True)
+    schemas("alter :.stagin: --mode readonly", code=1)
+    assert RegistryClient(registry, timeout_s=60, tls=None).get("/config/invoice-value") is None
+
+    schemas("alter invoice-value --compatibility full --allow-new")
+    schemas("alter :.staging: --compatibility full")
+
+
+def test_schema_in_a_wrapper_is_checked_and_created(schemas):
+    def wrapper(kind):
+        return json.dumps({"schemaType": "JSON", "schema": json.dumps({"type": kind})})
+
+    schemas("create wrapped request.json", wrapper("integer"))
+    described = schemas("describe wrapped --json").out
+
+    assert json.loads(json.loads(described)["schema"]) == {"type": "integer"}
+    assert "Nothing was changed" in schemas("create wrapped described.json", described).err
+    schemas("check wrapped --type json request.json", wrapper("string"), code=1)
 
 
 def test_schema_refers_to_another_subject(schemas):
