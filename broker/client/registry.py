@@ -18,8 +18,8 @@ RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 # The compatibility levels as users write them. A registry has them in capitals.
 LEVELS = ("none", *(level + suffix for level in ("backward", "forward", "full") for suffix in ("", "_transitive")))
 
-# A comma between two addresses. One before an @ of the same address is part of a password.
-_SEPARATOR = re.compile(r",(?![^/@]*@)")
+_NEXT_URL = re.compile(r",\s*(?=https?://)")
+_SCHEME = re.compile(r"(?:\w+://)?")
 _PATH_OF_ALL_REGISTRIES = "/subjects?limit=1"
 _REGISTRATION = re.compile(r"/subjects/[^/]+/versions")
 
@@ -46,7 +46,7 @@ class RegistryClient:
 
     def __init__(self, url: str, *, timeout_s: float, tls: ssl.SSLContext | None, login: str = "") -> None:
         """`login` is USER:PASSWORD. Raises ClientError if `url` is not a list of http or https addresses."""
-        self._nodes = [_Node(each.strip(), timeout_s, tls, login) for each in _SEPARATOR.split(url.strip(", "))]
+        self._nodes = [_Node(address, timeout_s, tls, own or login) for address, own in split_addresses(url)]
         self.address = ",".join(node.address for node in self._nodes)
 
     def get(self, path: str) -> Any:
@@ -78,12 +78,10 @@ class _Node:
         if not host or parts.scheme not in ("http", "https"):
             # The message omits the given address, which may contain a password.
             raise InvalidArgument("use an address such as http://127.0.0.1:8081 for the schema registry")
-        self._url = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path.rstrip('/')}"
+        self._url = f"{parts.scheme}://{parts.netloc}{parts.path.rstrip('/')}"
         self._timeout_s = timeout_s
         self._tls = tls
         self._headers = {"Accept": "application/json"}
-        if parts.username:
-            login = f"{unquote(parts.username)}:{unquote(parts.password or '')}"
         if login:
             self._headers["Authorization"] = f"Basic {b64encode(login.encode()).decode()}"
         self.address = f"{parts.scheme}://{host_text(host)}" + (f":{port}" if port else "")
@@ -111,6 +109,20 @@ class _Node:
         except FAILURES as error:
             raise ClientError(f"the schema registry at {self.address} does not answer: {reason_of(error)}") from None
         return response.status, content
+
+
+def split_addresses(url: str) -> list[tuple[str, str]]:
+    """Each address of a list with commas, and its login as USER:PASSWORD, or "".
+
+    A login ends at the last @, so its password can have any character without an escape, such as a slash."""
+    found = []
+    for part in _NEXT_URL.split(url.strip(", ")):
+        _, rest = _SCHEME.split(part, maxsplit=1)
+        login, _, hosts = rest.rpartition("@")
+        first, *others = [each.strip() for each in hosts.split(",")]
+        login = unquote(login if ":" in login or not login else f"{login}:")
+        found += [(part.removesuffix(rest) + first, login), *((each, "") for each in others)]
+    return found
 
 
 def read_answer(
