@@ -19,6 +19,8 @@ SCHEMA_TYPES = ("avro", "json", "protobuf")
 ADDITIONS = ("references", "metadata", "ruleSet")
 
 _TYPE_OF_SUFFIX = {".avsc": "avro", ".avro": "avro", ".proto": "protobuf"}
+# Only Avro has these types, and only JSON Schema has "object".
+_AVRO_TYPES = ("record", "enum", "fixed")
 _JSON_SCHEMA_KEYWORDS = frozenset({"$schema", "$ref", "properties", "allOf", "anyOf", "oneOf"})
 
 # The body of a request that registers, finds or checks a schema.
@@ -51,9 +53,22 @@ def unwrapped(text: str) -> SchemaRequest | None:
 
 
 def _type_of_file(path: str, text: str) -> str | None:
-    """None for most files with the suffix `.json`, which people also use for Avro."""
-    is_json = "json-schema.org/" in str(_json_object(text).get("$schema"))
-    return _TYPE_OF_SUFFIX.get(os.path.splitext(path)[1].lower()) or ("json" if is_json else None)
+    """The type that the suffix or the content states. The suffix `.json` states none: people also use it for Avro.
+
+    Raises ValueError for what begins like JSON, but is none."""
+    if kind := _TYPE_OF_SUFFIX.get(os.path.splitext(path)[1].lower()):
+        return kind
+    if text.lstrip().startswith(("{", "[")):
+        try:
+            json.loads(text)
+        except json.JSONDecodeError as error:
+            raise ValueError(f"is not valid JSON: {error.msg} at line {error.lineno}, column {error.colno}") from None
+        except RecursionError:
+            return None
+    found = _json_object(text)
+    if found.get("type") in _AVRO_TYPES:
+        return "avro"
+    return "json" if "$schema" in found or found.get("type") == "object" else None
 
 
 def _json_object(text: str) -> dict[str, Any]:

@@ -46,3 +46,24 @@ def test_wrapper_outranks_the_suffix_but_not_a_given_type():
     assert schema_request(text, "a.avsc")["schemaType"] == "JSON"
     with pytest.raises(ValueError, match="of the type json, not avro"):
         schema_request(text, "a.json", "avro")
+
+
+@pytest.mark.parametrize(
+    ("schema", "kind"),
+    [
+        ({"$schema": "https://example.org/meta", "type": "string"}, "JSON"),
+        ({"type": "object"}, "JSON"),
+        ({"type": "record", "name": "A", "fields": []}, "AVRO"),
+        ({"schema": '{"type": "enum", "name": "A", "symbols": []}'}, "AVRO"),
+        ({"type": "string"}, None),
+        ({"type": ["null", "string"]}, None),
+        (["null", "string"], None),
+    ],
+)
+def test_content_tells_the_type_unless_both_languages_have_it(schema, kind):
+    assert schema_request(json.dumps(schema), "a.json").get("schemaType") == kind
+
+
+def test_syntax_error_is_named_instead_of_the_missing_type():
+    with pytest.raises(ValueError, match=r"not valid JSON: .* line 2, column 8"):
+        schema_request('{"$schema": "x",\n"type" "object"}', "a.json")

@@ -54,7 +54,7 @@ def _schema_options(
         typer.Option(
             "--type",
             metavar="|".join(SCHEMA_TYPES),
-            help="Type of the schema. Not needed for .avsc and .proto files, or for a JSON Schema with $schema.",
+            help="Type of the schema. Only needed if neither the file's name nor its content tells it.",
         ),
     ] = None,
     reference: Annotated[
@@ -70,7 +70,9 @@ def _schema_options(
     except ValueError as error:
         raise InvalidArgument(f"{file} {error}") from None
     if "schemaType" not in request:
-        raise InvalidArgument(f"the name of {file} does not tell its type: add --type {'|'.join(SCHEMA_TYPES)}")
+        raise InvalidArgument(
+            f"neither the name nor the content of {file} tells its type: add --type {'|'.join(SCHEMA_TYPES)}"
+        )
     if reference:
         request["references"] = [_reference(each) for each in reference]
     return request
@@ -148,7 +150,7 @@ def create(
     \b
     Examples:
       millstream schemas create orders-value order.avsc
-      millstream schemas create items-value item.json --type json
+      millstream schemas create items-value item.json
       millstream schemas create parcels-value parcel.proto --reference address.proto=address:1
     """
     registry, path = _registry(client, schema_registry), f"/subjects/{_quoted(subject)}"

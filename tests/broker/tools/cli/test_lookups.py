@@ -357,7 +357,7 @@ def test_permanent_deletion_needs_a_confirmation(schemas, monkeypatch):
 
 
 def test_neither_the_type_nor_the_registry_is_guessed(schemas, command):
-    assert "--type" in schemas("create unclear order.json", avro(ID), code=2).err
+    assert "--type" in schemas("create unclear order.json", '{"type": "string"}', code=2).err
     schemas("create unclear --type avro order.json")
     assert "--schema-registry" in command("schemas delete unclear", code=2).err
 
