@@ -108,3 +108,16 @@ def test_records_are_read_with_the_copied_schemas(registry: str, kafka: PlainKaf
     [record] = read_partition(target.bootstrap, "payments")
     assert AvroDeserializer(here)(record.value(), CONTEXT) == {"id": 7}
     assert here.register_schema("new-value", Schema('"long"', "AVRO")) > max(ids.values())
+
+
+def test_schemas_are_checked_and_deleted_by_commands(registry: str, tmp_path: Path) -> None:
+    def schemas(*words: str) -> int:
+        return run(["schemas", *words, "--schema-registry", registry])
+
+    for kind in ("int", "long", "string"):
+        (tmp_path / f"{kind}.avsc").write_text(f'"{kind}"')
+    assert not schemas("create", "counts", str(tmp_path / "int.avsc"))
+    assert not schemas("alter", "counts", "--compatibility", "backward")
+
+    assert [schemas("check", "counts", str(tmp_path / f"{kind}.avsc")) for kind in ("long", "string")] == [0, 1]
+    assert not schemas("delete", "counts", "--permanent", "--yes")

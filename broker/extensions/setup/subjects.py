@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 from urllib.parse import quote
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryClient, RegistryRefused
+from millstream.broker.client.schema_checks import find_conflict
 from millstream.broker.extensions.schemas.errors import RegistryError
 from millstream.broker.extensions.schemas.parsing import check_text, supported_types
 from millstream.broker.extensions.schemas.subjects import context_of
@@ -169,10 +171,11 @@ class Subjects:
         return texts
 
     def _check_compatibility(self, subject: Subject, request: Mapping[str, Any]) -> None:
-        path = f"/compatibility/subjects/{_quoted(subject.name)}/versions?verbose=true"
-        result = self._ask(subject, "POST", path, request)
-        if result is not None and not result.get("is_compatible"):
-            reason = next(iter(result.get("messages") or ()), "it is not compatible with an earlier version")
+        assert self._registry is not None
+        with _as_mistake(subject):
+            conflict = find_conflict(self._registry, subject.name, request)
+        if conflict is not None:
+            reason = next(iter(conflict.messages), "it is not compatible with an earlier version")
             raise SetupError(subject.place, f"the registry refuses {subject.name}: {reason[:REASON_CHARACTERS_MAX]}")
 
     def _register(self, subject: Subject) -> None:
@@ -182,12 +185,18 @@ class Subjects:
 
     def _ask(self, subject: Subject, method: str, path: str, body: Any = None) -> Any:
         assert self._registry is not None
-        try:
+        with _as_mistake(subject):
             return self._registry.ask(method, path, body)
-        except RegistryRefused as error:
-            if not str(error.code).startswith(_REFUSALS):
-                raise
-            raise SetupError(subject.place, f"schema {subject.name}: {str(error)[:REASON_CHARACTERS_MAX]}") from None
+
+
+@contextmanager
+def _as_mistake(subject: Subject) -> Iterator[None]:
+    try:
+        yield
+    except RegistryRefused as error:
+        if not str(error.code).startswith(_REFUSALS):
+            raise
+        raise SetupError(subject.place, f"schema {subject.name}: {str(error)[:REASON_CHARACTERS_MAX]}") from None
 
 
 def _quoted(subject: str) -> str:

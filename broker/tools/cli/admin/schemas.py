@@ -13,7 +13,8 @@ import typer
 
 from millstream.broker.client.client import Client, parse_addresses
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.client.registry import LEVELS, RegistryClient, RegistryRefused
+from millstream.broker.client.registry import LEVELS, RegistryClient
+from millstream.broker.client.schema_checks import find_conflict, level_of
 from millstream.broker.client.schema_files import SCHEMA_TYPES, SchemaRequest, schema_request
 from millstream.broker.config.text_files import read_text_file
 from millstream.broker.extensions.schemas.subjects import GLOBAL_CONTEXT, split
@@ -34,6 +35,8 @@ from millstream.broker.tools.cli.records.registry_client import registry_of, reg
 DEFAULT_REGISTRY = "http://127.0.0.1:8081"
 MODES = ("readwrite", "readonly", "readonly_override", "import")
 CONFIRMATION = "delete schemas"
+# Where Apicurio Registry serves Confluent's API.
+APICURIO_PATH = "/ccompat"
 _REFERENCE = re.compile(r"([^=]+)=(.+):([0-9]{1,9})")
 
 app = typer.Typer(
@@ -122,7 +125,7 @@ def describe(
         "version": found["version"],
         "id": found["id"],
         "type": found.get("schemaType", "AVRO"),
-        "compatibility": _level(registry, subject),
+        "compatibility": level_of(registry, subject),
         "versions": versions,
         "references": found.get("references") or [],
         "schema": found["schema"],
@@ -187,19 +190,17 @@ def check(
     """
     registry = _registry(client, schema_registry)
     versions = _versions(registry, subject, allow_new=allow_new)
-    result = registry.ask("POST", f"/compatibility/subjects/{_quoted(subject)}/versions?verbose=true", request)
-    if result is None:  # some registries only check against a subject that exists
-        raise ClientError(f"{registry.address} cannot check this schema") if versions else _not_found(registry, subject)
-    is_compatible, reasons = result.get("is_compatible") is True, result.get("messages") or []
+    conflict = find_conflict(registry, subject, request)
     if as_json:
-        show_json({"subject": subject, "compatible": is_compatible, "reasons": reasons})
-    elif not is_compatible:
-        show(*map(str, reasons))
+        reasons = [] if conflict is None else conflict.messages
+        show_json({"subject": subject, "compatible": conflict is None, "reasons": reasons})
+    elif conflict is not None:
+        show(*conflict.messages)
     elif versions:
         say(f"The schema is compatible with {subject}.")
     else:
         say(f"There is no subject {subject} yet, so the schema was compared with nothing.")
-    if not is_compatible:
+    if conflict is not None:
         raise ClientError(f"the schema is not compatible with {subject}" if versions else "the schema is not valid")
 
 
@@ -250,7 +251,8 @@ def delete(
 ) -> None:
     """Delete a subject, or one of its versions.
 
-    Consumers can still get the schemas by their ids, except after --permanent, which asks for a confirmation.
+    Consumers can still get the schemas by their ids, except after --permanent, which asks for a confirmation. So does
+    every deletion in Apicurio Registry, whose older releases keep nothing.
 
     \b
     Examples:
@@ -259,16 +261,20 @@ def delete(
     """
     registry = _registry(client, schema_registry)
     path = f"/subjects/{_quoted(subject)}" + (f"/versions/{version}" if version else "")
-    if permanent and not yes:
+    if (permanent or APICURIO_PATH in (schema_registry or "")) and not yes:
         say(f"Records that were written with these schemas of {subject} may become unreadable.")
         confirm(CONFIRMATION, otherwise="nothing was deleted")
-    # A registry removes only what was deleted softly before.
+    # A registry removes only what was deleted softly before. One without soft deletions has removed it already.
     deleted = registry.ask("DELETE", path)
     if permanent:
-        deleted = registry.ask("DELETE", f"{path}?permanent=true")
+        deleted = registry.ask("DELETE", f"{path}?permanent=true") or deleted
     if deleted is None:
         raise _not_found(registry, subject, version)
     versions = [version] if version else deleted
+    is_kept = not set(versions).isdisjoint(registry.get(f"/subjects/{_quoted(subject)}/versions?deleted=true") or ())
+    if permanent and is_kept:
+        raise ClientError(f"the schema registry has deleted the schemas of {subject}, but not permanently")
+    permanent = not is_kept
     what = f"version {version}" if version else counted(len(versions), "version")
     message = f"Deleted {what} of {subject}{' permanently' if permanent else ''}."
     show_result({"subject": subject, "versions": versions, "permanent": permanent}, message, as_json=as_json)
@@ -316,14 +322,6 @@ def _reference(text: str) -> dict[str, str | int]:
     if found is None:
         raise typer.BadParameter(f"{text!r} must have the form NAME=SUBJECT:VERSION", param_hint="--reference")
     return {"name": found[1], "subject": found[2], "version": int(found[3])}
-
-
-def _level(registry: RegistryClient, subject: str) -> str | None:
-    """The compatibility level that applies. None if the registry does not tell it to this user."""
-    with suppress(RegistryRefused):
-        config = registry.get(f"/config/{_quoted(subject)}?defaultToGlobal=true") or registry.get("/config") or {}
-        return config.get("compatibilityLevel")
-    return None
 
 
 def _indented(schema: str) -> str:
