@@ -48,12 +48,14 @@ def find_conflict(registry: RegistryClient, subject: str, request: Mapping[str, 
 
 
 def conflict_in(messages: Sequence[str]) -> Conflict:
-    """Read the version and the level with which Confluent's messages end, and leave these parts out."""
+    """Read the version and the level with which Confluent's messages end, and leave these parts out.
+
+    The messages can also be one error, which has them as its details."""
     text = ", ".join(messages)
     version, levels = _VERSION.search(text), _LEVEL.findall(text)
     if version is None or not levels:
         return Conflict(messages)
-    return Conflict([text[: version.start()].rstrip(", ")], int(version[1]), levels[-1])
+    return Conflict([text[: version.start()].split("details: [", 1)[-1].rstrip(", ")], int(version[1]), levels[-1])
 
 
 def level_of(registry: RegistryClient, subject: str) -> str | None:

@@ -13,6 +13,7 @@ from millstream.broker.client.registry import RegistryClient, RegistryRefused
 from millstream.broker.client.schema_checks import find_conflict
 from millstream.broker.extensions.schemas.errors import RegistryError
 from millstream.broker.extensions.schemas.parsing import check_text, supported_types
+from millstream.broker.extensions.schemas.refusals import explained
 from millstream.broker.extensions.schemas.subjects import context_of
 from millstream.broker.extensions.schemas.values.encoding import Encoder
 from millstream.broker.extensions.schemas.values.record_lines import Encoders
@@ -175,7 +176,8 @@ class Subjects:
         with _as_mistake(subject):
             conflict = find_conflict(self._registry, subject.name, request)
         if conflict is not None:
-            reason = next(iter(conflict.messages), "it is not compatible with an earlier version")
+            sentences = explained(self._registry, subject.name, request, conflict)
+            reason = ". ".join(sentences) or "it is not compatible with an earlier version"
             raise SetupError(subject.place, f"the registry refuses {subject.name}: {reason[:REASON_CHARACTERS_MAX]}")
 
     def _register(self, subject: Subject) -> None:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
 from urllib.parse import quote
 
+from millstream.broker.client.schema_checks import conflict_in
 from millstream.broker.extensions.console.confirmation import Effect, Unchanged, confirm, is_from_page, require_name
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.contents import indent
@@ -22,7 +24,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     spaced,
     text_field,
 )
-from millstream.broker.extensions.console.schemas.schema_refusals import TYPES, explain_refusal
+from millstream.broker.extensions.schemas.refusals import TYPES, load_explanation
 from millstream.broker.extensions.schemas.values.schemas import AskRegistry
 from millstream.broker.metadata import name_some
 from millstream.broker.network.http import HttpError
@@ -106,7 +108,8 @@ async def register(visitor: Visitor, form: Mapping[str, str]) -> str:
     except HttpError as error:
         reason = str(error)
         if error.status == HTTPStatus.CONFLICT:
-            reason = await explain_refusal(call_registry, subject, kind, content["schema"], reason)
+            explain = await load_explanation(call_registry, subject, content, conflict_in([reason]))
+            reason = ". ".join(await asyncio.to_thread(explain))
         raise HttpError(error.status, f"the schema was not registered: {reason}") from None
     if is_from_page(form) and versions and versions == await call_registry(path, ""):
         raise Unchanged(f"{subject} has this schema already")

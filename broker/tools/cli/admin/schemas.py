@@ -13,8 +13,8 @@ import typer
 
 from millstream.broker.client.client import Client, parse_addresses
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.client.registry import LEVELS, RegistryClient
-from millstream.broker.client.schema_checks import find_conflict, level_of
+from millstream.broker.client.registry import LEVELS, RegistryClient, RegistryRefused
+from millstream.broker.client.schema_checks import Conflict, find_conflict, level_of
 from millstream.broker.client.schema_files import SCHEMA_TYPES, SchemaRequest, schema_request
 from millstream.broker.config.text_files import read_text_file
 from millstream.broker.extensions.schemas.subjects import GLOBAL_CONTEXT, split
@@ -158,7 +158,14 @@ def create(
     """
     registry, path = _registry(client, schema_registry), f"/subjects/{_quoted(subject)}"
     before = registry.get(f"{path}/versions") or ()
-    registered = registry.ask("POST", f"{path}/versions", request)
+    try:
+        registered = registry.ask("POST", f"{path}/versions", request)
+    except RegistryRefused as error:
+        if not str(error.code).startswith("409") or (conflict := find_conflict(registry, subject, request)) is None:
+            raise
+        raise ClientError(
+            " ".join(["nothing was created.", *_sentences(registry, subject, request, conflict)])
+        ) from None
     # Older registries answer only with the id.
     found = registered if "version" in registered else registry.ask("POST", path, request)
     if found is None:
@@ -191,11 +198,11 @@ def check(
     registry = _registry(client, schema_registry)
     versions = _versions(registry, subject, allow_new=allow_new)
     conflict = find_conflict(registry, subject, request)
+    reasons = [] if conflict is None else _sentences(registry, subject, request, conflict)
     if as_json:
-        reasons = [] if conflict is None else conflict.messages
         show_json({"subject": subject, "compatible": conflict is None, "reasons": reasons})
     elif conflict is not None:
-        show(*conflict.messages)
+        show(*reasons)
     elif versions:
         say(f"The schema is compatible with {subject}.")
     else:
@@ -296,6 +303,13 @@ def _versions(registry: RegistryClient, subject: str, *, allow_new: bool) -> lis
         end = "" if (reason := str(_not_found(registry, subject))).endswith("?") else "."
         raise ClientError(f"{reason}{end} If it is new, add --allow-new")
     return versions
+
+
+def _sentences(registry: RegistryClient, subject: str, request: SchemaRequest, conflict: Conflict) -> list[str]:
+    # Imported late: it loads the parsers of schemas.
+    from millstream.broker.extensions.schemas.refusals import explained
+
+    return [f"{each[:1].upper()}{each[1:].rstrip('.')}." for each in explained(registry, subject, request, conflict)]
 
 
 def _is_context(registry: RegistryClient, subject: str) -> bool:

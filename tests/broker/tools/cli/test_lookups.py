@@ -304,8 +304,10 @@ def test_schemas_are_created_checked_described_and_deleted(schemas):
 def test_incompatible_schema_is_refused_until_the_level_allows_it(schemas):
     schemas("create strict order.avsc", avro(ID))
 
-    assert "price" in schemas("check strict order.avsc", avro(ID, {"name": "price", "type": "int"}), code=1).out
-    assert "price" in schemas("create strict order.avsc", code=1).err
+    reason = "The field price is new and has no default. Add a default to it."
+    said = schemas("check strict order.avsc", avro(ID, {"name": "price", "type": "int"}), code=1).out
+    assert said.splitlines() == ["It is not compatible with version 1 (level BACKWARD).", reason]
+    assert reason in schemas("create strict order.avsc", code=1).err
     schemas("alter strict --compatibility none")
     schemas("alter strict --mode readonly")
     assert "read-only" in schemas("create strict order.avsc", code=1).err

@@ -73,7 +73,9 @@ def test_schema_is_checked_against_the_versions_of_its_level(server, schemas, tm
         json.dumps(order() | {"fields": [{"name": "id", "type": "string", "default": ""}]})
     )
 
-    assert schemas("check", "orders", tmp_path / "a.avsc")[0] == code
+    found, said = schemas("check", "orders", tmp_path / "a.avsc")
+
+    assert (found, "The field id has the type string" in said) == (code, bool(code))
 
 
 @pytest.mark.parametrize("options", [[], ["--permanent"], ["--version", 1], ["--version", 1, "--permanent"]])

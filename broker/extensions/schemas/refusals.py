@@ -1,27 +1,27 @@
-"""Why the registry refused a schema as incompatible, in sentences that name the fields.
+"""Why a registry refuses a schema as incompatible, in sentences that name the fields.
 
-Like Confluent's, the registry reports only codes and paths such as `/fields/2` or `#/Order/1`, with the conflicting
+A registry reports at most codes and paths such as `/fields/2` or `#/Order/1`, with the conflicting
 version and the compatibility level. The field names are only in the schemas. So this module compares the new schema
 with that version again.
 """
 
 from __future__ import annotations
 
-import asyncio
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import quote
 
+from millstream.broker.client.registry import RegistryClient
+from millstream.broker.client.schema_checks import Conflict
 from millstream.broker.extensions.schemas.avro.compatibility import AvroProblem, avro_problems
 from millstream.broker.extensions.schemas.avro.schema import AvroType, parse_avro
+from millstream.broker.extensions.schemas.values.registry_lookups import asking, result_of
 from millstream.broker.extensions.schemas.values.schemas import AskRegistry, find_references
 
 TYPES = {"AVRO": "Avro", "JSON": "JSON Schema", "PROTOBUF": "Protobuf"}
 REASONS_MAX = 10
-_VERSION = re.compile(r"\{oldSchemaVersion: (\d+)\}, \{oldSchema: ")
-_LEVEL = re.compile(r"\{compatibility: '(\w+)'\}\]$")
 _PROPERTY = re.compile(r"(?:^|/)(?:properties|required|dependencies)/([^/]+)")
 
 # Explanations of Protobuf problems, by a part of the problem's name. The first text is for a new schema that cannot
@@ -56,6 +56,12 @@ _JSON_REASONS = {
 }
 
 
+class _Schema(NamedTuple):
+    kind: str
+    text: str
+    references: Mapping[str, str]
+
+
 @dataclass(frozen=True, slots=True)
 class _Reading:
     """One schema reads the messages of the other one. With `is_backward`, the reader is the new schema."""
@@ -65,32 +71,44 @@ class _Reading:
     is_backward: bool
 
 
-async def explain_refusal(ask: AskRegistry, subject: str, kind: str, text: str, answer: str) -> str:
-    """Explain why a schema is incompatible.
+async def load_explanation(
+    ask: AskRegistry, subject: str, request: Mapping[str, Any], conflict: Conflict
+) -> Callable[[], list[str]]:
+    """Load the schemas of a conflict. Returns a function that gives its sentences, and can take long."""
+    if conflict.version is None or conflict.level is None:
+        return lambda: list(conflict.messages)
+    old = await ask(f"/subjects/{quote(subject, safe='')}/versions/{conflict.version}", "")
+    schemas = [] if old is None else [old, {**request, "subject": subject}]
+    loaded = [
+        _Schema(each.get("schemaType", "AVRO"), each["schema"], await find_references(each, ask)) for each in schemas
+    ]
 
-    `answer` is the registry's error for the schema `text`. It is returned as it is if it names no version."""
-    version, level = _VERSION.search(answer), _LEVEL.search(answer)
-    if version is None or level is None:
-        return answer
-    reasons: list[str] = []
-    old = await ask(f"/subjects/{quote(subject, safe='')}/versions/{version[1]}", "")
-    if old is not None and (old_kind := old.get("schemaType", "AVRO")) != kind:
-        reasons = [f"That version is in {TYPES[old_kind]}, and this one in {TYPES[kind]}. Choose the same type"]
-    elif old is not None:
-        references = await find_references(old, ask)
-        reasons = await asyncio.to_thread(_reasons, kind, old["schema"], references, text, level[1])
-    shown = reasons[:REASONS_MAX] or [f"The registry says: {answer[: version.start()].partition('[')[2].rstrip(', ')}"]
-    if len(reasons) > REASONS_MAX:
-        shown.append(f"{len(reasons) - REASONS_MAX:,} more reasons are not shown")
-    return ". ".join([f"it is not compatible with version {version[1]} (level {level[1]})", *shown])
+    def explain() -> list[str]:
+        reasons = _reasons(loaded[0], loaded[1], conflict.level or "") if loaded else []
+        shown = reasons[:REASONS_MAX] or [f"The registry says: {each}" for each in conflict.messages]
+        if len(reasons) > REASONS_MAX:
+            shown.append(f"{len(reasons) - REASONS_MAX:,} more reasons are not shown")
+        return [f"it is not compatible with version {conflict.version} (level {conflict.level})", *shown]
+
+    return explain
 
 
-def _reasons(kind: str, old_text: str, references: Mapping[str, str], new_text: str, level: str) -> list[str]:
-    """Sentences about the incompatibilities of two schemas. Empty if the schemas cannot be compared on this node."""
-    explain = {"AVRO": _avro_reasons, "JSON": _json_reasons, "PROTOBUF": _protobuf_reasons}[kind]
+def explained(registry: RegistryClient, subject: str, request: Mapping[str, Any], conflict: Conflict) -> list[str]:
+    """The sentences of `load_explanation`, for blocking programs. Raises ClientError."""
+    return result_of(load_explanation(asking(registry), subject, request, conflict))()
+
+
+def _reasons(old_schema: _Schema, new_schema: _Schema, level: str) -> list[str]:
+    """Sentences about the incompatibilities of two schemas. Empty if the schemas cannot be compared here."""
+    explain = {"AVRO": _avro_reasons, "JSON": _json_reasons, "PROTOBUF": _protobuf_reasons}.get(new_schema.kind)
+    if explain is None or old_schema.kind not in TYPES:
+        return []
+    if old_schema.kind != new_schema.kind:
+        old_kind, new_kind = TYPES[old_schema.kind], TYPES[new_schema.kind]
+        return [f"That version is in {old_kind}, and this one in {new_kind}. Choose the same type"]
     reasons: list[str] = []
     try:
-        old, new = _parse(kind, old_text, references), _parse(kind, new_text, {})
+        old, new = _parse(*old_schema), _parse(*new_schema)
         if not level.startswith("FORWARD"):
             reasons += explain(_Reading(new, old, is_backward=True))
         if not level.startswith("BACKWARD"):
