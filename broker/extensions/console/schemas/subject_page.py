@@ -10,6 +10,7 @@ from http import HTTPStatus
 from urllib.parse import quote
 
 from millstream.broker.client.schema_checks import conflict_in
+from millstream.broker.client.schema_files import unwrapped
 from millstream.broker.extensions.console.confirmation import Effect, Unchanged, confirm, is_from_page, require_name
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.contents import indent
@@ -97,6 +98,8 @@ async def register(visitor: Visitor, form: Mapping[str, str]) -> str:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} is missing")
     subject, kind = form["subject"], form.get("type") or "AVRO"
     content = {"schema": form["schema"].replace("\r\n", "\n"), "schemaType": kind}
+    wrapped = await asyncio.to_thread(unwrapped, content["schema"])
+    content |= wrapped or {}
     path = f"/subjects/{quote(subject, safe='')}/versions"
     versions = await call_registry(path, "")
     if subject != subject.strip() and not versions:

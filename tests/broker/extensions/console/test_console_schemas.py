@@ -70,6 +70,15 @@ def test_compatibility_is_changed_and_a_subject_deleted(registry: ConsoleClient)
     assert registry.refusal("/schemas/loose")[0] == 404
 
 
+@pytest.mark.slow
+def test_schema_in_a_wrapper_is_registered(registry: ConsoleClient) -> None:
+    wrapper = {"schemaType": "JSON", "schema": '{"type":"integer"}'}
+
+    registry.change("/schemas", subject="wrapped", type="JSON", schema=json.dumps(wrapper))
+
+    assert registry.view("/schemas/wrapped")["right"]["schema"] == wrapper["schema"]
+
+
 def test_lines_that_both_versions_have_are_found() -> None:
     assert common_lines("abcdef", "axcdyef") == ({0, 2, 3, 4, 5}, {0, 2, 3, 5, 6})
     assert common_lines("aa", "aaa") == ({0, 1}, {0, 1})
