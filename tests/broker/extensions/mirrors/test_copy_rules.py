@@ -319,12 +319,16 @@ def test_groups_keep_their_positions_in_an_empty_partition(there, here, mirror, 
     here.delete_before(topic, 2)
     send_all(mirror, there, topic)
     set_positions(here, topic, 2)
-    assert len(differences_of_groups(here, there, topic)) == 2
 
     assert not mirror.sync().refusals
 
     assert positions(there, topic) == (0, 0)
     assert not differences_of_groups(here, there, topic)
+
+    # The mirror leaves these groups out. It could copy the others at any time.
+    commit_offsets(here.client, f"other-{topic}", {(topic, 0): 2})
+    set_start_offsets(here.client, f"other-{topic}-jobs", {(topic, 0): 2})
+    assert len(differences_of_groups(here, there, topic)) == 2
 
 
 def differences_of_groups(source, target, topic):
