@@ -17,6 +17,10 @@ pytestmark = pytest.mark.toolchain
 
 UNIT = (ROOT / "examples" / "deployment" / "systemd" / "millstream.service").read_text()
 WITHOUT_MINCORE = "cannot use the system call mincore"
+EMPTY_THE_DISK = """
+mkdir /disk; mount --bind /var/lib/private /disk; mount --make-private /disk; umount /var/lib/private
+mv /disk/millstream /var/lib/private; chmod 700 /var/lib/private; chmod 755 /disk
+"""
 
 
 def test_workload_passes_with_several_processes_that_stop_in_order(tmp_path: Path) -> None:
@@ -77,6 +81,26 @@ def test_service_starts_with_the_first_user_that_root_has_created(tmp_path: Path
         service.run("sh", "-ec", f"echo secret | {command}; systemctl start millstream")
 
         assert "admin" in service.run("millstream", "users", "list", "-b", service.clients[0]["bootstrap.servers"])
+
+
+def test_service_keeps_its_data_when_it_gets_a_disk(tmp_path: Path) -> None:
+    manual = (ROOT / "docs" / "operations" / "systemd.md").read_text()
+    [commands] = re.findall(r"```\n(mkdir -p -m 700 .*?)```", manual, re.DOTALL)
+    with started_service(tmp_path, UNIT, processes=1) as service:
+        address = service.clients[0]["bootstrap.servers"]
+        confluent.deliver(confluent.producer(address), "orders", [{"value": b"saved", "partition": 0}])
+        service.run("systemctl", "stop", "millstream")
+        # The node's volume becomes the new disk, and its data goes to the root disk.
+        service.run("sh", "-ec", EMPTY_THE_DISK)
+
+        service.run("sh", "-ec", commands.replace("UUID=DISK", "/disk").replace("auto defaults", "none bind"))
+        # This systemd runs no generators by itself.
+        service.run("/lib/systemd/system-generators/systemd-fstab-generator", "/etc/systemd/system", "/tmp", "/tmp")
+        service.run("sh", "-ec", "systemctl daemon-reload; systemctl start millstream")
+
+        assert [each.value() for each in confluent.read_partition(address, "orders")] == [b"saved"]
+        service.run("test", "-d", "/disk/millstream/orders-0")
+        assert "var-lib-private.mount" in service.show("Requires").split()
 
 
 def test_only_own_control_groups_are_removed(tmp_path: Path) -> None:

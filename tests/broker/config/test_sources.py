@@ -247,3 +247,18 @@ def test_command_prints_a_line_for_each_misspelled_variable(capsys: pytest.Captu
     first, second = capsys.readouterr().err.splitlines()
     assert "KAFKA_LOG_RETENTION_HOUR " in first
     assert "KAFKA_NUM_PARTITONS " in second
+
+
+@pytest.mark.parametrize("key", ["log.dirs", "log.dir"])
+def test_directory_is_refused_when_the_unit_of_systemd_would_override_it(tmp_path, key):
+    state, link, file = tmp_path / "state", tmp_path / "link", tmp_path / "server.properties"
+    link.symlink_to(state)
+
+    def load(configured, argument=link, **environ):
+        file.write_text(f"{key}={configured}")
+        return load_config(config_file=str(file), environ=environ, settings=[f"log.dirs={argument}"]).data_directory
+
+    with pytest.raises(ConfigError, match=f"{key}=/mnt/disk would be ignored"):
+        load("/mnt/disk", STATE_DIRECTORY=str(link))
+    assert load(f"{state}/", STATE_DIRECTORY=str(link)) == load("/mnt/disk") == str(link)
+    assert load(link, "/mnt/disk", STATE_DIRECTORY=str(link)) == "/mnt/disk"
