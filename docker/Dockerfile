@@ -37,7 +37,8 @@ ENV PATH=/opt/millstream/bin:$PATH \
     PYTHONUNBUFFERED=1 \
     KAFKA_ADMIN_PORT=9644 \
     MILLSTREAM_READY_MESSAGE="For tools that wait for Kafka's log: [KafkaServer id=1] started. Kafka Server started. Transitioning from RECOVERY to RUNNING."
-USER millstream
+# A number, so that Kubernetes can verify runAsNonRoot.
+USER 1000
 WORKDIR /data
 VOLUME /data
 EXPOSE 9092

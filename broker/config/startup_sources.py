@@ -7,6 +7,7 @@ set `advertised.listeners` without `listeners`, and values have the escapes of a
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -136,12 +137,30 @@ def read_settings(
                 f"environment variables that do not name a broker setting are ignored: {', '.join(ignored)}"
             )
     from_arguments = settings_from_arguments(settings, warnings)
+    _refuse_directory_beside_unit(merged, sources, from_arguments.get("log.dirs"), environ.get("STATE_DIRECTORY"))
     merged.update(from_arguments)
     sources |= dict.fromkeys(from_arguments, "")
     if "listeners" not in merged and sources.get("advertised.listeners", "").startswith(_VARIABLE_SOURCE):
         merged["listeners"] = on_every_interface(merged["advertised.listeners"])
         sources["listeners"] = sources["advertised.listeners"]
     return GivenSettings(merged, sources, warnings)
+
+
+def _refuse_directory_beside_unit(
+    values: Mapping[str, str], sources: Mapping[str, str], argument: str | None, state_directory: str | None
+) -> None:
+    """Raises ConfigError if systemd's unit overrides the data directory that the user has configured.
+
+    The records would fill another disk. The configured directory cannot win, because the unit's may have data."""
+    key = "log.dirs" if values.get("log.dirs") else "log.dir"
+    if not (argument and state_directory and values.get(key, "").strip()):
+        return
+    if os.path.realpath(argument) == os.path.realpath(state_directory) != os.path.realpath(values[key].strip()):
+        raise ConfigError(
+            f"{sources[key]}: {key}={values[key]} would be ignored, because the systemd unit keeps the data in "
+            f"{argument}. Remove the setting. To use another disk, mount it as in docs/operations/systemd.md",
+            key=key,
+        )
 
 
 def _with_source(error: ConfigError, sources: Mapping[str, str]) -> ConfigError:
@@ -181,7 +200,8 @@ def without_harmless_typos(environ: Mapping[str, str], warnings: list[str]) -> d
     Kafka ignores unknown settings, so compose files that work with Kafka often contain some."""
     remaining = dict(environ)
     for variable, value in sorted(environ.items()):
-        if (intended := _intended_key(variable)) and not _may_protect(key_of_variable(variable), intended, value):
+        intended = _intended_key(variable)
+        if intended and not may_protect(intended, value) and not may_protect(key_of_variable(variable), value):
             warnings.append(f"{_describe_typo(variable, intended)} The variable is ignored, as in Kafka")
             del remaining[variable]
     return remaining
@@ -195,12 +215,13 @@ def _intended_key(variable: str) -> str | None:
     return nearest_name(key, _all_names(), min_similarity=_TYPO_SIMILARITY)
 
 
-def _may_protect(key: str, intended: str, value: str) -> bool:
-    if _REPLICA_COUNT.search(intended):
+def may_protect(key: str, value: str) -> bool:
+    """Whether a setting concerns security or durability."""
+    if _REPLICA_COUNT.search(key):
         return value.strip() != "1"  # no default is less durable than one replica
-    if "listener" in intended and re.search("SSL|SASL", value, re.IGNORECASE):
+    if "listener" in key and re.search("SSL|SASL", value, re.IGNORECASE):
         return True
-    return any(words.search(name) for words in (_SECURITY, _DURABILITY) for name in (key, intended))
+    return any(words.search(key) for words in (_SECURITY, _DURABILITY))
 
 
 def _describe_typo(variable: str, intended: str) -> str:

@@ -14,6 +14,9 @@ MILLSTREAM_IMAGE, which makes `serve` and `storage format` use this module.
 
 Without `listeners`, the node listens on the advertised ports. But if a file advertises only PLAINTEXT, it listens on
 9092, as Kafka does. KAFKA_ADVERTISED_HOST_NAME and KAFKA_ADVERTISED_PORT give the address of the default listener.
+
+A container opens its ports on all interfaces, because Docker decides which of them are published. With the host's
+network, nothing would protect them, so the console and the listeners that advertise localhost stay on loopback.
 """
 
 from __future__ import annotations
@@ -25,15 +28,17 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from millstream.broker.cluster import was_used, write_first_cluster_id, write_first_users
-from millstream.broker.config import BrokerConfig, ConfigError, clients_need_login
+from millstream.broker.config import BROKER_DEFINITIONS, BrokerConfig, ConfigError, clients_need_login
+from millstream.broker.config.broker_config import default_text
 from millstream.broker.config.image_environment import cluster_id_of, settings_of_image, without_own_variables
-from millstream.broker.config.listeners import on_every_interface
-from millstream.broker.config.startup_sources import GivenSettings, without_harmless_typos
+from millstream.broker.config.listener_security import LISTENER_PREFIX
+from millstream.broker.config.listeners import name_of, on_every_interface
+from millstream.broker.config.startup_sources import GivenSettings, may_protect, without_harmless_typos
 from millstream.broker.config.zookeeper import ZOOKEEPER_CONNECT
-from millstream.broker.hosts import host_and_port, is_unspecified, parse_host
+from millstream.broker.hosts import host_and_port, is_loopback, is_unspecified, parse_host
 from millstream.broker.security import SCRAM_MECHANISMS
 from millstream.broker.tools.cli.health import DEFAULT_PORT, PORT_FILE
-from millstream.broker.tools.cli.image.properties import changes_in, read_image_settings
+from millstream.broker.tools.cli.image.properties import own_settings_in, read_image_settings
 from millstream.broker.tools.cli.image.volumes import Volumes
 from millstream.wal import OsFilesystem
 
@@ -50,6 +55,8 @@ _OTHER_CONFIG_DIRECTORIES = (
 _INIT_SCRIPTS = "docker-entrypoint-initdb.d"  # of Bitnami's image
 _DIRECTORY_VARIABLES = ("KAFKA_LOG_DIRS", "KAFKA_LOG_DIR", "KAFKA_CFG_LOG_DIRS", "KAFKA_CFG_LOG_DIR")
 _OPEN_CONSOLE = {"admin.host": "0.0.0.0", "admin.console.remote.enable": "true"}
+# Linux has this setting only in the machine's own network namespace.
+_ONLY_ON_THE_HOST = "proc/sys/net/core/netdev_max_backlog"
 _KAFKA_PORT = 9092
 _KAFKA_LISTENER = f"PLAINTEXT://0.0.0.0:{_KAFKA_PORT}"
 _ONLY_PLAINTEXT = re.compile(r"\s*PLAINTEXT://[^,]*", re.IGNORECASE)
@@ -92,12 +99,17 @@ def plan_start(
     """Like `load_config`, with the image's defaults. May claim a volume. Raises ConfigError and ClientError."""
     warnings: list[str] = []
     variables = _users_variables(environ, warnings)
-    given = read_image_settings(config_file or _mounted_file(root, warnings), variables, settings)
+    given = read_image_settings(config_file or _mounted_file(root), variables, settings)
     given = _without_invalid_address(given, warnings)
     derived = settings_of_image(environ, given.values)
+    has_host_network = os.path.exists(root / _ONLY_ON_THE_HOST)
+    # `listeners` has the source of the variable for advertised.listeners if it is derived from that.
+    is_listening_chosen = "listeners" in given.values and "ADVERTISED" not in given.variable_of("listeners")
     defaults = {"admin.port": str(DEFAULT_PORT), **_default_listeners(given, warnings)}
     volumes = Volumes(root, config_file)
     given = given.with_defaults(defaults | derived.settings)
+    if has_host_network and not is_listening_chosen:
+        given = _without_needless_interfaces(given)
     if variables.keys().isdisjoint(_DIRECTORY_VARIABLES) and not given.is_argument("log.dirs"):
         configured = given.values.get("log.dirs") or given.values.get("log.dir", "")
         node_id = given.values.get("node.id") or given.values.get("broker.id") or "1"
@@ -106,9 +118,10 @@ def plan_start(
     if "advertised.listeners" in defaults:
         given = given.without("advertised.host.name", "advertised.port")  # the default contains them
     config = given.to_config(port)
-    if _is_open_to_everybody(config) and given.values.keys().isdisjoint(_OPEN_CONSOLE):
+    if not has_host_network and _is_open_to_everybody(config) and given.values.keys().isdisjoint(_OPEN_CONSOLE):
         config = given.with_defaults(_OPEN_CONSOLE).to_config(port)
-    warnings += volumes.warn_of_unused(config.data_directory) + _warn_of_init_scripts(root / _INIT_SCRIPTS)
+    warnings += volumes.check_unused(config.data_directory) + _check_unread_files(root, given)
+    _refuse_init_scripts(root / _INIT_SCRIPTS, config)
     return ImageStart(config.with_warnings(warnings), cluster_id_of(environ), derived.scram_users, root)
 
 
@@ -120,25 +133,50 @@ def _users_variables(environ: Mapping[str, str], warnings: list[str]) -> dict[st
     return without_harmless_typos(variables, warnings)
 
 
-def _mounted_file(root: Path, warnings: list[str]) -> str | None:
-    for directory in _OTHER_CONFIG_DIRECTORIES:
-        if os.path.isfile(file := root / directory / "server.properties") and _may_have_settings(file):
-            warnings.append(f"{file} is not read. To use it, mount it on {root / _MOUNTED_FILES[0]}")
+def _mounted_file(root: Path) -> str | None:
     return next((str(root / name) for name in _MOUNTED_FILES if os.path.isfile(root / name)), None)
 
 
-def _may_have_settings(file: Path) -> bool:
-    changes = changes_in(str(file))
-    return changes is None or bool(changes.strip())
+def _check_unread_files(root: Path, given: GivenSettings) -> list[str]:
+    """A warning for each server.properties that has settings, but is not read.
+
+    Raises ConfigError if the node would lack one of them that concerns security or durability."""
+    warnings = []
+    for file in (root / directory / "server.properties" for directory in _OTHER_CONFIG_DIRECTORIES):
+        unread = {key: text for key, text in own_settings_in(str(file)).items() if key not in given.sources}
+        advice = f"{file} is not read. To use it, mount it on {root / _MOUNTED_FILES[0]}"
+        for key, text in unread.items():
+            is_default = key in BROKER_DEFINITIONS and text == default_text(key)
+            if (
+                (key in BROKER_DEFINITIONS or key.startswith(LISTENER_PREFIX))
+                and not is_default
+                and may_protect(key, text)
+            ):
+                raise ConfigError(f"{advice}. Otherwise remove it, because it sets {key}", key=key)
+        if unread:
+            warnings.append(advice)
+    return warnings
 
 
-def _warn_of_init_scripts(directory: Path) -> list[str]:
-    if not os.path.isdir(directory) or (os.access(directory, os.R_OK) and not os.listdir(directory)):
-        return []
-    return [
-        f"the scripts in {directory} are not run. Create topics and users with a set-up file "
-        "(docs/guides/setup-file.md), or run the scripts in another service when this one is healthy"
-    ]
+def _refuse_init_scripts(directory: Path, config: BrokerConfig) -> None:
+    """Bitnami's image runs them at the first start. Without them, topics would lack their settings and ACLs."""
+    if any(directory.glob("*.sh")) and not was_used(config.data_directory):
+        raise ConfigError(
+            f"this image does not run the scripts in {directory}, so remove them. Create topics and users with a "
+            "set-up file (docs/guides/setup-file.md), or run the scripts in another service when this one is healthy",
+            key=None,
+        )
+
+
+def _without_needless_interfaces(given: GivenSettings) -> GivenSettings:
+    """Bind each listener that advertises a loopback address to that address, instead of all interfaces."""
+    listeners = given.values["listeners"]
+    for entry in given.values.get("advertised.listeners", "").split(","):
+        place = entry.strip().rpartition(":")[0]
+        if is_loopback(parse_host(place.partition("://")[2])):
+            everywhere = rf"(?<![\w-]){re.escape(name_of(entry))}://0\.0\.0\.0"
+            listeners = re.sub(everywhere, place, listeners, flags=re.IGNORECASE)
+    return given.without("listeners").with_defaults({"listeners": listeners})
 
 
 def _without_invalid_address(given: GivenSettings, warnings: list[str]) -> GivenSettings:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 
+from millstream.broker.config.definition import ConfigError
 from millstream.broker.config.properties import parse_properties, read_properties_file
 from millstream.broker.config.startup_sources import GivenSettings, read_settings
 from millstream.broker.config.text_files import TextFileError, read_latin_1_file
@@ -41,7 +42,7 @@ _CONTROLLER_KEYS = ("listeners", "controller.listener.names")
 
 def read_image_settings(file: str | None, environ: Mapping[str, str], settings: Sequence[str]) -> GivenSettings:
     """Like `read_settings`, but skips the unchanged lines of the image's own file, or of a copy of it."""
-    if file is None or (changes := changes_in(file)) is None:
+    if file is None or (changes := _changes_in(file)) is None:
         return read_settings(file, environ, settings)
     given = read_settings(
         file, environ, settings, lambda path, warnings: parse_properties(changes, origin=path, warnings=warnings)
@@ -52,7 +53,17 @@ def read_image_settings(file: str | None, environ: Mapping[str, str], settings: 
     return given.with_defaults({key: in_file[key] for key in _CONTROLLER_KEYS if key in in_file})
 
 
-def changes_in(file: str) -> str | None:
+def own_settings_in(file: str) -> dict[str, str]:
+    """The settings of a file, without those of the stock file. Empty if it is missing or unreadable."""
+    try:
+        settings = read_properties_file(file) if os.path.isfile(file) else {}
+    except ConfigError:
+        return {}
+    stock = parse_properties(STOCK_FILE, origin=file)
+    return {key: text.strip() for key, text in settings.items() if stock.get(key) != text.strip()}
+
+
+def _changes_in(file: str) -> str | None:
     """The text of the file, in which the stock lines are blank. None if it is not the image's file, or unreadable."""
     try:
         # A pipe can be read only once.

@@ -1,4 +1,4 @@
-"""Chooses the data directory of a container, and warns of volumes that stay unused.
+"""Chooses the data directory of a container, and refuses to keep the data outside of a volume that is meant for it.
 
 The first of these is used:
 
@@ -14,6 +14,7 @@ The first of these is used:
 Several nodes may share the volume that outranks their `log.dirs` (claims.py). Rule 2 then applies to each node's
 own directory.
 
+Rules 2 and 3 refuse the start where they would put the data on no volume, although the user has mounted one for it.
 This module never moves or changes data.
 """
 
@@ -22,6 +23,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Collection
+from itertools import islice
 from pathlib import Path
 
 from millstream.broker.client.errors import ClientError
@@ -49,6 +51,8 @@ USUAL_VOLUMES = (
 _SUBDIRECTORY = "millstream"
 # Two of these names identify a data directory, even a damaged one. A directory of Kafka or of the user may have one.
 _OWN_NAMES = ("meta.properties", "metadata", "journal", BACKUP_LOCK_FILE)
+# How far a volume is searched for files.
+DIRECTORIES_SEARCHED_MAX = 100
 
 _ANONYMOUS_VOLUME = re.compile(r"/[0-9a-f]{64}/_data$|/volumes/[0-9a-f]{64}$")  # of Docker, and of containerd
 _NEVER_DATA = re.compile(r"(proc|sys|dev|run|etc|var/log)(/|$)|tmp$|.*\b(config|secrets|certs)$")
@@ -69,7 +73,7 @@ class Volumes:
     def choose_directory(self, configured: str, node_id: str, warnings: list[str]) -> str:
         """The data directory, if neither a variable nor the command line sets it. `configured` is that of the file.
 
-        Raises ClientError if the volume belongs to another user."""
+        Raises ClientError if the volume belongs to another user, or if the data would not be on the wanted volume."""
         known = self._mounted_among(_VOLUMES_OF_0_8)
         former = known[0] / _SUBDIRECTORY if known else self._default
         usual = self._usual_directory(known, former)
@@ -85,10 +89,14 @@ class Volumes:
             chosen = usual
         own = directory_of(former, node, has_other_data=_may_have_data(chosen)) if node else former
         if problem and (replacement := self._replacement(configured, former, usual)):
+            if self._volume_of(chosen) and not self._volume_of(replacement):
+                raise ClientError(_wrong_owner(self._volume_of(chosen) or chosen) or problem)
             warnings.append(f"log.dirs of the configuration file is ignored, and {replacement} is used: {problem}")
             chosen = replacement
         elif own is not None and chosen.resolve() != own.resolve() and _may_have_data(own):
-            warnings.append(self._how_to_move(own, chosen))
+            if self._volume_of(chosen) and not self._volume_of(own):
+                raise ClientError(self._how_to_move(own, chosen))
+            warnings.append(f"{own} already has data, so it stays in use instead of {chosen}")
             chosen = own
         volume = self._volume_of(chosen)
         existing = next(each for each in (chosen, *chosen.parents) if os.path.exists(each))
@@ -96,8 +104,10 @@ class Volumes:
             raise ClientError(f"cannot write to the volume on {volume}. {problem}")
         return str(chosen)
 
-    def warn_of_unused(self, directory: str) -> list[str]:
-        """A warning for each volume that seems to be meant for the data, but does not contain `directory`."""
+    def check_unused(self, directory: str) -> list[str]:
+        """A warning for each volume that may be meant for the data, but does not contain `directory`.
+
+        Raises ClientError if one clearly is, and the data would end with the container."""
         used = self._volume_of(Path(directory))
         unused = [each for each in self._usual if each != used]
         if used is None:
@@ -106,12 +116,20 @@ class Volumes:
         is_other = self._default not in (*unused, Path(directory).resolve())
         if is_other and not is_shared and _is_data_directory(self._default):
             unused.append(self._default)
-        risk = "" if used else ", which a new container will not have"
-        return [
-            f"the volume on {volume} is not used: the data is in {directory}{risk}. "
-            + (_wrong_owner(volume) or f"KAFKA_LOG_DIRS={_directory_in(volume)} uses that volume, but moves no data")
-            for volume in unused
-        ]
+        warnings = []
+        for volume in unused:
+            advice = (
+                _wrong_owner(volume) or f"KAFKA_LOG_DIRS={_directory_in(volume)} uses that volume, but moves no data"
+            )
+            if used is None and self._is_for_data(volume):
+                if _may_have_data(Path(directory)):
+                    raise ClientError(self._how_to_move(Path(directory), _directory_in(volume)))
+                raise ClientError(
+                    f"the data would be in {directory}, which a new container will not have, and not in the volume on "
+                    f"{volume}. {advice}. If the data is disposable, remove the volume"
+                )
+            warnings.append(f"the volume on {volume} is not used: the data is in {directory}. {advice}")
+        return warnings
 
     def _mounted_among(self, names: Collection[str]) -> list[Path]:
         return [self._root / name for name in names if self._root / name in self._mounted]
@@ -164,14 +182,22 @@ class Volumes:
         return next((each for each in (path, *path.parents) if each in self._mounted), None)
 
     def _how_to_move(self, former: Path, wanted: Path) -> str:
-        stays = f"{former} already has data, so it stays in use instead of {wanted}"
+        problem = f"the data is in {former}, which a new container will not have, and not in {wanted}"
         if _may_have_data(wanted):
-            return f"{stays}, which has data too. Set KAFKA_LOG_DIRS to the right one, or move the other one away"
-        mount = "" if self._volume_of(wanted) else f"mount a volume on {wanted}, "
+            problem += f", which has data too. If that is the right data, set KAFKA_LOG_DIRS={wanted}, or else empty it"
         return (
-            f"{stays}. To move the data, stop the container without removing it, {mount}copy the contents of {former} "
-            f"to {wanted}, and set KAFKA_LOG_DIRS={wanted}. docs/guides/docker.md has the commands"
+            f"{problem}. Do not remove this container: copy the contents of {former} to {wanted}, and set "
+            f"KAFKA_LOG_DIRS={wanted}. docs/guides/docker.md has the commands"
         )
+
+    def _is_for_data(self, volume: Path) -> bool:
+        """Whether a broker has used the volume, or it is an empty, lasting one at a path for data."""
+        names = [name for _, _, files in islice(os.walk(volume), DIRECTORIES_SEARCHED_MAX) for name in files]
+        if "meta.properties" in names:
+            return True
+        is_empty = all(name.startswith(".") for name in names)
+        has_path = volume in self._usual or _NAME_OF_DATA.search(volume.name) is not None
+        return is_empty and has_path and self._mount_points.get(volume) != "tmpfs"
 
     def _may_be_for_data(self, volume: Path) -> bool:
         if _NEVER_DATA.match(str(volume.relative_to(self._root))) or not os.access(volume, os.R_OK):

@@ -82,34 +82,41 @@ def test_image_and_reference_have_every_usual_directory(file):
 
 
 @pytest.mark.parametrize(
-    ("volumes", "in_file", "former", "wanted"),
-    [
-        (["bitnami/kafka/data"], False, "data", "bitnami/kafka/data/millstream"),
-        (["bitnami", "bitnami/kafka/data"], False, "bitnami/millstream", "bitnami/kafka/data/millstream"),
-        (["records"], True, "data", "records"),
-        (["var/lib/kafka/data"], True, "var/lib/kafka/data/millstream", "var/lib/kafka/data"),
-    ],
+    ("volume", "wanted"), [("bitnami/kafka/data", "bitnami/kafka/data/millstream"), ("records", "records")]
 )
-def test_directory_with_data_of_0_8_0_stays_until_the_user_moves_it(container, volumes, in_file, former, wanted):
-    for volume in volumes:
-        container.mount(volume)
-    if in_file:
+def test_data_outside_of_the_users_volume_stops_the_start_until_it_is_moved(container, volume, wanted):
+    container.mount(volume)
+    if wanted == volume:
         container.write(MOUNTED_FILE, f"log.dirs={container.root / wanted}")
     container.start()
     assert container.directory == wanted
 
-    container.add_data(former)
-    container.start()
-    assert container.directory == former
-    assert f"copy the contents of /{former} to /{wanted}, and set KAFKA_LOG_DIRS=/{wanted}" in container.log
+    container.add_data("data")
+    with pytest.raises(ClientError, match=f"copy the contents of .*/data to .*/{wanted}, and set KAFKA_LOG_DIRS"):
+        container.start()
 
     container.add_data(wanted)  # the copy may be incomplete
-    container.start()
-    assert container.directory == former
-    assert "has data too" in container.log
+    with pytest.raises(ClientError, match="has data too"):
+        container.start()
 
     container.start(KAFKA_LOG_DIRS=str(container.root / wanted))
     assert container.directory == wanted
+
+
+@pytest.mark.parametrize(
+    ("volumes", "in_file", "former"),
+    [
+        (["bitnami", "bitnami/kafka/data"], "", "bitnami/millstream"),
+        (["var/lib/kafka/data"], "var/lib/kafka/data", "var/lib/kafka/data/millstream"),
+    ],
+)
+def test_directory_with_data_stays_in_use_when_it_is_on_a_volume(container, volumes, in_file, former):
+    for volume in volumes:
+        container.mount(volume)
+    container.write(MOUNTED_FILE, in_file and f"log.dirs={container.root / in_file}")
+    container.add_data(former)
+    container.start()
+    assert container.directory == former
 
 
 @pytest.mark.parametrize(
@@ -137,6 +144,7 @@ def test_unusable_directory_of_the_file_is_a_warning_when_it_has_no_data(contain
 
 @pytest.mark.parametrize("directory", ["data", "kafka/millstream"])
 def test_unusable_directory_of_the_file_is_replaced_by_one_with_data(container, directory):
+    container.mount("data")
     container.mount("kafka")
     container.add_data(directory)
     container.write(MOUNTED_FILE, "log.dirs=$HOME/a")
@@ -162,7 +170,6 @@ def test_unusable_directory_of_the_file_stops_the_start_when_it_has_data(contain
         (["scripts"], "", "tmp/logs"),
         (["data", "tmp"], "", "tmp/logs"),
         (["data", "tmp/logs"], "", "tmp/logs"),
-        (["data"], "tmp/logs/meta.properties", "tmp/logs"),
         (["data"], "data/bootstrap.checkpoint", "tmp/logs"),
     ],
 )
@@ -179,7 +186,14 @@ def test_usable_volume_outranks_only_an_empty_directory_that_is_on_no_volume(con
     container.add_data(directory)
     container.start()
     assert container.directory == directory
-    assert "To move the data" not in container.log
+
+
+def test_volume_never_replaces_a_directory_with_data(container):
+    container.mount("data")
+    container.add_data("tmp/logs")
+    container.write(MOUNTED_FILE, f"log.dirs={container.root}/tmp/logs")
+    with pytest.raises(ClientError, match=r"Do not remove this container: copy the contents of .*/tmp/logs"):
+        container.start()
 
 
 @pytest.mark.parametrize(
@@ -314,7 +328,7 @@ def test_volume_outranks_tmp_in_memory_unless_a_variable_names_it(container):
     assert container.directory == "tmp/logs"
 
 
-def test_volume_of_another_user_stops_the_start_only_when_it_has_data(container, monkeypatch):
+def test_volume_of_another_user_stops_the_start(container, monkeypatch):
     container.mount("records")
     container.write(MOUNTED_FILE, f"log.dirs={container.root}/records")
     # Root may write everywhere, so permissions cannot show this.
@@ -323,9 +337,8 @@ def test_volume_of_another_user_stops_the_start_only_when_it_has_data(container,
     monkeypatch.setattr(
         os, "access", lambda path, mode: access(path, mode) and not (mode & os.W_OK and str(path).endswith("records"))
     )
-    container.start()
-    assert container.directory == "data"
-    assert "Run it as the owner" in container.log
+    with pytest.raises(ClientError, match="Run it as the owner"):
+        container.start()
 
     container.add_data("records")
     with pytest.raises(ClientError, match="Run it as the owner"):
@@ -359,11 +372,33 @@ def test_volume_with_data_stays_in_use_when_another_is_added(container, director
 
 
 @pytest.mark.parametrize(
+    ("volume", "file"),
+    [
+        ("var/lib/kafka/data", ""),
+        ("data", ".gitkeep"),
+        ("mnt/kafka-data", ""),
+        ("srv/old", "meta.properties"),
+        ("bitnami", "kafka/data/meta.properties"),
+    ],
+)
+def test_start_is_refused_when_the_data_would_miss_its_volume(container, volume, file):
+    container.mount(volume)
+    if file:
+        container.write(f"{volume}/{file}", "")
+    with pytest.raises(ClientError, match=f"not in the volume on .*/{volume}\\. KAFKA_LOG_DIRS="):
+        container.start(KAFKA_LOG_DIRS=f"{container.root}/tmp/logs")
+    assert not (container.root / "tmp/logs").exists()
+
+    container.mount("tmp/logs")
+    container.start(KAFKA_LOG_DIRS=f"{container.root}/tmp/logs")
+
+
+@pytest.mark.parametrize(
     ("volume", "file", "is_reported"),
     [
-        ("var/lib/kafka/data", "", True),
+        ("kafka", "scripts/start.sh", True),
+        ("data", "orders.csv", True),
         ("srv/my records", "", True),
-        ("srv/old", "meta.properties", True),
         ("scripts", "create-topics.sh", False),
         ("etc/kafka/secrets", "", False),
     ],
@@ -439,14 +474,16 @@ def test_file_in_the_shared_directory_outranks_one_in_a_volume_of_bitnami(contai
     assert container.config.num_partitions == 7
 
 
-def test_init_scripts_are_reported_when_there_are_any(container):
-    (container.root / "docker-entrypoint-initdb.d").mkdir()
+def test_init_scripts_stop_only_the_first_start(container):
+    container.write("docker-entrypoint-initdb.d/README", "")
     container.start()
-    assert "initdb" not in container.log
 
     container.write("docker-entrypoint-initdb.d/topics.sh", "")
+    with pytest.raises(ConfigError, match="does not run the scripts"):
+        container.start()
+
+    container.add_data("data")
     container.start()
-    assert "the scripts in /docker-entrypoint-initdb.d are not run" in container.log
 
 
 def test_file_in_another_directory_is_reported_when_it_has_settings(container):
@@ -454,9 +491,42 @@ def test_file_in_another_directory_is_reported_when_it_has_settings(container):
     container.start()
     assert "is not read" not in container.log
 
-    container.write("opt/kafka/config/server.properties", "num.partitions=7")
+    container.write("opt/kafka/config/server.properties", "num.partitions=7\nlog.retention.check.interval.ms=300000")
     container.start()
     assert f"is not read. To use it, mount it on /{MOUNTED_FILE}" in container.log
+
+
+@pytest.mark.parametrize("line", ["log.retention.hours=-1", "super.users=User:admin"])
+def test_unread_file_stops_the_start_when_the_node_would_lack_a_protection(container, line):
+    container.write("opt/bitnami/kafka/config/server.properties", line)
+    with pytest.raises(ConfigError, match=f"is not read.* it sets {line.partition('=')[0]}"):
+        container.start()
+
+    container.start(line)
+    container.start(file=f"{container.root}/opt/bitnami/kafka/config/server.properties")
+    assert "is not read" not in container.log
+
+
+@pytest.mark.parametrize(
+    ("variables", "hosts"),
+    [
+        ({}, ["localhost"]),
+        ({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://[::1]:1"}, ["::1"]),
+        ({"KAFKA_ADVERTISED_LISTENERS": "OUT_PLAINTEXT://kafka:1,PLAINTEXT://127.0.0.1:2"}, ["0.0.0.0", "127.0.0.1"]),
+        (
+            {"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:1", "KAFKA_LISTENERS": "PLAINTEXT://0.0.0.0:1"},
+            ["0.0.0.0"],
+        ),
+    ],
+)
+def test_only_chosen_ports_are_open_to_the_network_of_the_host(container, variables, hosts):
+    variables |= {"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:PLAINTEXT,OUT_PLAINTEXT:PLAINTEXT"}
+    container.start(**variables)
+    assert {container.config.admin_host, *(each.host for each in container.config.listeners)} == {"0.0.0.0"}
+
+    container.write("proc/sys/net/core/netdev_max_backlog", "")
+    container.start(**variables)
+    assert (container.config.admin_host, [each.host for each in container.config.listeners]) == ("127.0.0.1", hosts)
 
 
 @pytest.mark.parametrize(
