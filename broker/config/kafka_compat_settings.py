@@ -133,9 +133,6 @@ MEANINGLESS = frozenset(
 
 WITHOUT_EFFECT_PREFIXES: Mapping[str, str] = {
     "transaction.two.phase.commit.": "two-phase commit",
-    # Settings that this broker does have can start with one of these prefixes, too. They still take effect, because
-    # callers check the broker's own settings before this table.
-    "errors.deadletterqueue.": "a dead letter queue for all groups",
     "quota.window.": "quotas with other windows",
     "alter.log.dirs.replication.quota.": "moving replicas between data directories",
     "controller.quota.": "quotas with other windows",

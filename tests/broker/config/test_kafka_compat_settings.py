@@ -61,14 +61,12 @@ def test_ignored_settings_cause_a_single_warning() -> None:
     )
 
 
-def test_dead_letter_settings_of_groups_are_ignored_in_the_configuration_of_a_broker() -> None:
-    config = BrokerConfig.from_properties(
-        {"errors.deadletterqueue.topic.name": "dlq.jobs", "errors.deadletterqueue.topic.name.prefix": "failed."}
-    )
-
+def test_dead_letter_queue_of_groups_is_refused_in_the_configuration_of_a_broker() -> None:
+    """If it were ignored, groups would give up records without a dead letter."""
+    with pytest.raises(ConfigError, match="is not a broker setting"):
+        BrokerConfig.from_properties({"errors.deadletterqueue.topic.name": "dlq.jobs"})
+    config = BrokerConfig.from_properties({"errors.deadletterqueue.topic.name.prefix": "failed."})
     assert config.errors_deadletterqueue_topic_name_prefix == "failed."
-    [warning] = config.warnings
-    assert "errors.deadletterqueue.topic.name)" in warning
 
 
 @pytest.mark.parametrize(
@@ -110,9 +108,7 @@ def test_error_hides_the_value_when_a_secret_is_refused() -> None:
 
 def test_kafka_only_settings_do_not_include_settings_of_this_broker() -> None:
     assert not [name for name in BROKER_DEFINITIONS if name in kafka_only_names()]
-    # This prefix is also that of settings of groups, which a broker ignores. Its own settings are matched first.
-    shared_prefix = "errors.deadletterqueue."
-    assert not [name for name in BROKER_DEFINITIONS if is_kafka_only(name) and not name.startswith(shared_prefix)]
+    assert not [name for name in BROKER_DEFINITIONS if is_kafka_only(name)]
 
 
 SECURED = {
