@@ -356,11 +356,11 @@ def _last_block(buffers: Sequence[Buffer]) -> bytes:
 
 
 class OsFilesystem:
-    """The operating system's file system."""
+    """The operating system's file system. "Others" get no access to what it creates."""
 
     def open(self, path: str, *, create: bool = False) -> OsFile:
         flags = os.O_RDWR | os.O_CLOEXEC | (os.O_CREAT if create else 0)
-        return OsFile(os.open(path, flags, 0o644))
+        return OsFile(os.open(path, flags, 0o640))
 
     def exists(self, path: str) -> bool:
         return os.path.exists(path)
@@ -378,7 +378,7 @@ class OsFilesystem:
         os.utime(path, ns=(modified_ms * 1_000_000, modified_ms * 1_000_000))
 
     def make_directory(self, path: str) -> None:
-        os.makedirs(path, exist_ok=True)
+        os.makedirs(path, 0o770, exist_ok=True)
 
     def remove(self, path: str) -> None:
         os.unlink(path)

@@ -7,6 +7,7 @@ no brokers. v2 can include fenced brokers (KIP-1073). Tagged fields of this proj
 Unlike Kafka:
 - a controller lists the voters and itself, each with the address that the nodes use. Other controllers without a vote
   are missing, because controllers do not register.
+- a controller listener without authentication refuses admin clients if the node's clients have to authenticate.
 """
 
 from __future__ import annotations
@@ -70,6 +71,19 @@ async def handle_at_controller(
             if node_id == services.quorum.leader_id:
                 response.controller_id = node_id
     return response
+
+
+async def handle_at_open_controller(
+    services: Services, context: RequestContext, request: DescribeClusterRequest
+) -> DescribeClusterResponse:
+    """Tell an admin client why this listener does not serve it."""
+    if request.endpoint_type == ENDPOINT_CONTROLLER:
+        return DescribeClusterResponse(
+            error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
+            error_message="clients have to authenticate, but a controller listener of this node has no "
+            "authentication, so it serves only nodes: use --bootstrap-server",
+        )
+    return await handle_at_controller(services, context, request)
 
 
 def _wrong_endpoint_type(request: DescribeClusterRequest, mismatch: str) -> DescribeClusterResponse:

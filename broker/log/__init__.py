@@ -53,6 +53,7 @@ from millstream.broker.log.files.disk import Disk, NotCached
 from millstream.broker.log.files.leftovers import DIVERGED_SUFFIX, UNCOMPARED_SUFFIX, leftover_partition, used_bytes
 from millstream.broker.log.files.own_files import (
     METADATA_FILE,
+    classify_names,
     is_deleted_partition,
     is_node_file,
     is_partition_file,
@@ -161,6 +162,7 @@ __all__ = [
     "awaited",
     "check_in_place",
     "check_segment",
+    "classify_names",
     "closed_segments",
     "dated_segment",
     "decode_aborted",

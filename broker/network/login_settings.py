@@ -83,7 +83,8 @@ class NodeUsers:
     """Decides which senders are other nodes of the cluster. Used without an authorizer, in place of CLUSTER_ACTION.
 
     On a listener with logins, nodes are the super users and the user with which this node logs in to other nodes. On a
-    listener without logins, clients and nodes look the same, so every sender counts as a node.
+    listener without logins, clients and nodes look the same, so every sender counts as a node, unless the
+    listener is in `by_listener`.
 
     A registered broker is a node on every listener. It proves that with its incarnation id, a random number that only
     the nodes know. So brokers may differ in their inter-broker listener and user, as they do during a rolling change.

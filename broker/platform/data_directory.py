@@ -11,6 +11,7 @@ import errno
 import fcntl
 import os
 import re
+import stat
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -103,6 +104,19 @@ def create_private(directory: str) -> None:
     os.makedirs(directory, mode=0o700, exist_ok=True)
 
 
+def hide_from_others(path: str) -> bool:
+    """Remove the permissions of "others". Those of the group stay, because containers share volumes through it.
+
+    Returns False if another user owns the path, or if its file system has no permissions."""
+    try:
+        mode = stat.S_IMODE(os.stat(path).st_mode)
+        if mode & stat.S_IRWXO:
+            os.chmod(path, mode & ~stat.S_IRWXO)
+    except OSError:
+        return False
+    return True
+
+
 def write_private(path: Path, text: str) -> None:
     """Replace the file, which has passwords, by one that only the current user can read."""
     path.unlink(missing_ok=True)  # an existing file would keep its permissions
@@ -146,7 +160,7 @@ def require_writable(directory: str) -> None:
 def _open(directory: str, name: str = LOCK_FILE) -> int:
     try:
         create_private(directory)
-        return os.open(os.path.join(directory, name), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        return os.open(os.path.join(directory, name), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
     except (FileExistsError, NotADirectoryError):
         raise _is_file(directory) from None
     except OSError as error:
@@ -176,7 +190,7 @@ class DiskSpace:
 def disk_space(directory: str) -> DiskSpace:
     """Size and free space of the filesystem of `directory`, or -1 for both if they are unknown."""
     try:
-        stat = os.statvfs(directory)
+        space = os.statvfs(directory)
     except OSError:
         return DiskSpace(-1, -1)
-    return DiskSpace(stat.f_blocks * stat.f_frsize, stat.f_bavail * stat.f_frsize)
+    return DiskSpace(space.f_blocks * space.f_frsize, space.f_bavail * space.f_frsize)

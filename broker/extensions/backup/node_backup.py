@@ -323,7 +323,7 @@ class NodeBackup:
     @contextmanager
     def _open_target(self, name: str, position: int) -> Iterator[_TargetFile]:
         path = f"{self._target}/{name}"
-        os.makedirs(os.path.dirname(path), exist_ok=True)
+        OsFilesystem().make_directory(os.path.dirname(path))
         if not position:
             self._target_disk.write_new(path, [])
         with open(path, "ab") as file:
@@ -371,7 +371,7 @@ def copy_files(
     renamed = {name: name.replace(METADATA, metadata, 1) if name.startswith(f"{METADATA}/") else name for name in files}
     disk = Disk(OsFilesystem(), 1)
     for name, target in renamed.items():
-        os.makedirs(os.path.dirname(f"{data}/{target}"), exist_ok=True)
+        disk.filesystem.make_directory(os.path.dirname(f"{data}/{target}"))
         disk.write_new(f"{data}/{target}", [])
         shutil.copyfile(f"{backup}/{name}", f"{data}/{target}")
         shutil.copystat(f"{backup}/{name}", f"{data}/{target}")

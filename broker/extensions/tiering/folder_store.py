@@ -25,6 +25,7 @@ from urllib.parse import unquote, urlsplit
 from millstream.broker.config import ConfigError
 from millstream.broker.extensions.tiering.folder_root import FolderRoot
 from millstream.broker.extensions.tiering.object_store import ObjectMissing, ObjectsRefused, ObjectStoreError
+from millstream.broker.platform.data_directory import hide_from_others
 from millstream.broker.platform.outside_threads import OutsideThreads
 from millstream.wal import Filesystem, OsFilesystem
 
@@ -112,6 +113,9 @@ class FolderStore:
 
     def _create(self, path: str) -> None:
         self._filesystem.make_directory(_parent(path))
+        if isinstance(self._filesystem, OsFilesystem):
+            # The topic's directory may have readable objects. The folder itself may be shared with other programs.
+            hide_from_others(f"{self._folder}/{path.removeprefix(f'{self._folder}/').partition('/')[0]}")
         with closing(self._filesystem.open(path, create=True)) as file:
             file.truncate(0)
 
