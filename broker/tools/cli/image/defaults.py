@@ -102,13 +102,13 @@ def plan_start(
     given = read_image_settings(config_file or _mounted_file(root), variables, settings)
     given = _without_invalid_address(given, warnings)
     derived = settings_of_image(environ, given.values)
-    has_host_network = os.path.exists(root / _ONLY_ON_THE_HOST)
+    is_on_host = has_host_network(root)
     # `listeners` has the source of the variable for advertised.listeners if it is derived from that.
     is_listening_chosen = "listeners" in given.values and "ADVERTISED" not in given.variable_of("listeners")
     defaults = {"admin.port": str(DEFAULT_PORT), **_default_listeners(given, warnings)}
     volumes = Volumes(root, config_file)
     given = given.with_defaults(defaults | derived.settings)
-    if has_host_network and not is_listening_chosen:
+    if is_on_host and not is_listening_chosen:
         given = _without_needless_interfaces(given)
     if variables.keys().isdisjoint(_DIRECTORY_VARIABLES) and not given.is_argument("log.dirs"):
         configured = given.values.get("log.dirs") or given.values.get("log.dir", "")
@@ -118,11 +118,15 @@ def plan_start(
     if "advertised.listeners" in defaults:
         given = given.without("advertised.host.name", "advertised.port")  # the default contains them
     config = given.to_config(port)
-    if not has_host_network and _is_open_to_everybody(config) and given.values.keys().isdisjoint(_OPEN_CONSOLE):
+    if not is_on_host and _is_open_to_everybody(config) and given.values.keys().isdisjoint(_OPEN_CONSOLE):
         config = given.with_defaults(_OPEN_CONSOLE).to_config(port)
     warnings += volumes.check_unused(config.data_directory) + _check_unread_files(root, given)
     _refuse_init_scripts(root / _INIT_SCRIPTS, config)
     return ImageStart(config.with_warnings(warnings), cluster_id_of(environ), derived.scram_users, root)
+
+
+def has_host_network(root: Path = Path("/")) -> bool:
+    return os.path.exists(root / _ONLY_ON_THE_HOST)
 
 
 def _users_variables(environ: Mapping[str, str], warnings: list[str]) -> dict[str, str]:
