@@ -1,6 +1,6 @@
 """Controller listeners without authentication, on a node whose clients have to authenticate.
 
-Whoever connects to such a listener could create a user, and so pass the other listeners. Therefore it never serves
+Any client of such a listener could create a user, and so pass the other listeners. Therefore it never serves
 admin clients. But nodes and strangers look the same there:
 
 | the listener | may act as a node |
