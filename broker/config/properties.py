@@ -49,6 +49,10 @@ def parse_properties(text: str, *, origin: str = "properties", warnings: list[st
         except ValueError:
             sentence = f"{origin}, line {number}: \\u must be followed by four hexadecimal digits"
             raise ConfigError(sentence, key=None) from None
+        if value.startswith("-----BEGIN") and "-----END" not in value:
+            # The following lines would be unknown settings, whose errors would print a private key.
+            sentence = f"{origin}, line {number}: {key} is incomplete: end each of its lines but the last with \\"
+            raise ConfigError(sentence, key=None)
         if warnings is not None and result.get(key, value) != value:
             warnings.append(f"{origin} sets {key} in line {lines[key]} and in line {number}: the last value is used")
         result[key], lines[key] = value, number

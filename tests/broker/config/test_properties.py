@@ -40,3 +40,10 @@ def test_properties_are_parsed_like_java_does(text: str, expected: dict[str, str
 def test_parser_error_names_the_file_and_line_when_a_unicode_escape_is_invalid(text: str) -> None:
     with pytest.raises(ConfigError, match=r"server\.properties, line \d+: .*hexadecimal"):
         parse_properties(text, origin="server.properties")
+
+
+def test_key_whose_lines_are_not_continued_is_refused_before_they_become_names_in_errors() -> None:
+    lines = ["ssl.keystore.key=-----BEGIN PRIVATE KEY-----", "c2VjcmV0", "-----END PRIVATE KEY-----"]
+    with pytest.raises(ConfigError, match=r"line 1: ssl\.keystore\.key is incomplete"):
+        parse_properties("\n".join(lines))
+    assert list(parse_properties(" \\\n".join(lines))) == ["ssl.keystore.key"]
