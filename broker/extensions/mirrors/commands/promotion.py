@@ -54,7 +54,9 @@ from millstream.broker.extensions.mirrors.sync.left_out import NEVER_COPIED, kin
 from millstream.broker.extensions.mirrors.sync.registries import (
     ALL_SCHEMAS,
     FAILURES,
+    ONE_SCHEMA,
     accept_schemas,
+    require_registry_choice,
     sync_schema_settings,
 )
 from millstream.broker.extensions.mirrors.verify.checks import Checks
@@ -195,7 +197,10 @@ async def _prepare_promotion(
     """Check that the copies are complete, and copy groups, settings and schemas once more before a promotion.
 
     Reasons against the promotion go to `outcome.refusals`."""
-    missing = await find_missing(mirrors.link(command.name), topics)
+    link = mirrors.link(command.name)
+    missing = await find_missing(link, topics)
+    advice = f"Run `millstream mirrors alter {command.name}` with"
+    await require_registry_choice(mirrors.services, command.name, link.settings, advice)
     outcome.refusals, quiet_since_s = missing.failed + missing.behind, time.monotonic()
     if outcome.refusals:
         if missing.has_new_partitions and not command.dry_run:
@@ -219,15 +224,13 @@ async def _prepare_promotion(
     outcome.messages += map(_sentence, skipped)
     # A promotion is refused if group offsets or schemas could not be copied: groups would skip or repeat records, or
     # could not read them. For each of the two, this has the command that proceeds anyway.
-    without = {
-        GROUP_OFFSETS: f"failover {command.name}",
-        # Do not suggest `failover` here: unlike `promote`, it does not copy the latest group offsets.
-        ALL_SCHEMAS: f"alter {command.name} --reset schema.registry.url, and promote again",
-    }
+    # Do not suggest `failover` for schemas: unlike `promote`, it does not copy the latest group offsets.
+    declining = f"alter {command.name} --schema-registry '', and promote again"
+    without = {GROUP_OFFSETS: f"failover {command.name}", ALL_SCHEMAS: declining, ONE_SCHEMA: declining}
     outcome.refusals = [
         f"{_sentence(each)} To go on without them: millstream mirrors {without[each.kind]}"
         for each in skipped
-        if each.name == ALL and each.kind in without
+        if each.kind == ONE_SCHEMA or (each.name == ALL and each.kind in without)
     ]
     if not outcome.refusals:
         await asyncio.sleep(max(quiet_since_s + QUIET_S, slow_until_s) - time.monotonic())
@@ -347,7 +350,7 @@ async def sync_mirror(mirrors: Mirrors, command: SyncMirror) -> Outcome:
         outcome.messages += map(_doubt, doubts)
     skipped = await _copy_the_rest(mirrors, command.name)
     outcome.messages += map(_sentence, skipped)
-    outcome.is_partial = _lacks_essentials(skipped)
+    outcome.is_partial = _lacks_essentials(skipped) or any(each.kind == ONE_SCHEMA for each in skipped)
     return outcome
 
 

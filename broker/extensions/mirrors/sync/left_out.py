@@ -23,18 +23,14 @@ from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
 
 NEVER_COPIED = frozenset({StateKind.USERS, StateKind.QUOTAS, StateKind.TOKENS, StateKind.BROKER_SETTINGS})
-WITHOUT_REGISTRY = (
-    "the mirror has no --schema-registry, so the schema ids in copied records can get another meaning. To add it: "
-    "millstream mirrors alter"
-)
 
 
 def name_left_out(
     settings: MirrorSettings, topics: Collection[str], skip: Skip, source: Client, target: Client
 ) -> None:
     """`topics` are the copied ones, with their names at the source. Raises ClientError."""
-    if _lacks_schemas(settings, topics) and _may_use_schemas(source, target):
-        skip(StateKind.SCHEMAS, "of the source", WITHOUT_REGISTRY)
+    if _lacks_schemas(settings, topics) and any(map(has_registry, (source, target))):
+        skip(StateKind.SCHEMAS, "of the source", "the mirror has no address of a registry (--schema-registry)")
     # If the source refuses a list, the step that copies or compares its entries reports that.
     with suppress(KafkaError):
         _name_groups(settings, topics, skip, source)
@@ -63,11 +59,11 @@ def _lacks_schemas(settings: MirrorSettings, topics: Collection[str]) -> bool:
     return not settings.schema_registry_url and SCHEMAS not in topics
 
 
-def _may_use_schemas(source: Client, target: Client) -> bool:
-    """Whether one side has a registry. That of the target counts, because a source's registry can be invisible."""
-    if any(PrivateApiKey.SCHEMA_REGISTRY in side.any().api_versions for side in (source, target)):
+def has_registry(cluster: Client) -> bool:
+    """Whether a cluster shows a schema registry. That of a cloud service is invisible. Raises ClientError."""
+    if PrivateApiKey.SCHEMA_REGISTRY in cluster.any().api_versions:
         return True
-    return any(topic.partitions for topic in source.retry(lambda: source.metadata([SCHEMAS])).topics)
+    return any(topic.partitions for topic in cluster.retry(lambda: cluster.metadata([SCHEMAS])).topics)
 
 
 def _selects_groups(settings: MirrorSettings) -> bool:

@@ -146,9 +146,19 @@ def copy_schemas(
             continue
         original = originals.get(version[0], version[0]), version[1]
         if wanted[version]["deleted"] and not known.get(there, {}).get("deleted") and _is_deleted(source, original):
-            _ask(target, skip, there, "DELETE", _path_of(there))
+            _ask(target, skip, "schema deletion", there, "DELETE", _path_of(there))
     for subject in sorted(new_subjects):
         _copy_config(source, target, originals.get(subject, subject), skip, there=subject)
+
+
+def why_not_copyable(source: Registry, target: Registry) -> str:
+    """Why the target cannot get the schemas that it lacks. Empty if it can, or lacks none. Raises ClientError."""
+    known = _read_schemas(target)
+    wanted = _read_schemas(source) if known else {}
+    by_id = {(_context(subject), each["id"]): _meaning(each) for (subject, _), each in known.items()}
+    if all(by_id.get((_context(subject), each["id"])) == _meaning(each) for (subject, _), each in wanted.items()):
+        return ""
+    return _about_own_schemas(wanted, known, [each for each in _scopes(wanted) if _mode(target, each) != "IMPORT"])
 
 
 def topic_subjects(settings: MirrorSettings, is_mirrored: Callable[[str], bool]) -> SubjectName:
@@ -398,17 +408,8 @@ def _begin_import(
         if missing:
             skip("schemas", f"{missing} versions", "the registry that they are copied to accepts new schemas itself")
         return False
-    own = [
-        version
-        for version, schema in known.items()
-        if _context(version[0]) in scopes
-        and not schema["deleted"]
-        and schema["id"] != wanted.get(version, {}).get("id")
-    ]
-    if own:
-        names = ", ".join("version {1} of {0}".format(*version) for version in sorted(own)[:NAMED_MAX])
-        why = f"the registry that they are copied to has {len(own)} schemas of its own ({names}). Their ids could be"
-        skip("schemas", "all", f"{why} the same. Delete them there permanently, or copy to an empty registry")
+    if why := _about_own_schemas(wanted, known, scopes):
+        skip("schemas", "all", why)
         return False
     for scope in scopes:
         try:
@@ -419,13 +420,31 @@ def _begin_import(
     return True
 
 
+def _about_own_schemas(wanted: Mapping[Version, Schema], known: Mapping[Version, Schema], scopes: list[str]) -> str:
+    """A sentence about the target's schemas in `scopes` that are not the source's. Empty if there are none."""
+    own = [
+        version
+        for version, schema in known.items()
+        if _context(version[0]) in scopes
+        and not schema["deleted"]
+        and (schema["id"] != wanted.get(version, {}).get("id") or _meaning(schema) != _meaning(wanted[version]))
+    ]
+    if not own:
+        return ""
+    names = ", ".join("version {1} of {0}".format(*version) for version in sorted(own)[:NAMED_MAX])
+    return (
+        f"the registry that they are copied to has {len(own)} schemas of its own ({names}). Their ids could be the "
+        "same. Delete them there permanently, or copy to an empty registry"
+    )
+
+
 # --- writing ------------------------------------------------------------------------------------------------------
 
 
 def _register(target: Registry, version: Version, schema: Schema, skip: Skip) -> None:
     body = {"id": schema["id"], "version": version[1], "schema": schema["schema"]}
     body |= {name: schema[name] for name in FIELDS if schema.get(name) not in (None, [])}
-    answer = _ask(target, skip, version, "POST", f"{_path('subjects', version[0])}/versions", body)
+    answer = _ask(target, skip, "schema", version, "POST", f"{_path('subjects', version[0])}/versions", body)
     if answer is not None and answer.get("id") != schema["id"]:
         why = f"the registry has given it the id {answer.get('id')}, and records have the id {schema['id']}"
         skip("schema", "version {1} of {0}".format(*version), why)
@@ -434,11 +453,11 @@ def _register(target: Registry, version: Version, schema: Schema, skip: Skip) ->
         skip("schema", "version {1} of {0}".format(*version), why)
 
 
-def _ask(target: Registry, skip: Skip, version: Version, method: str, path: str, body: Any = None) -> Any:
+def _ask(target: Registry, skip: Skip, kind: str, version: Version, method: str, path: str, body: Any = None) -> Any:
     try:
         return target.ask(method, path, body)
     except RegistryRefused as error:
-        skip("schema", "version {1} of {0}".format(*version), str(error))
+        skip(kind, "version {1} of {0}".format(*version), str(error))
         return None
 
 

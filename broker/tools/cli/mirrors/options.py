@@ -44,8 +44,8 @@ OtherRegistry = Annotated[
     typer.Option(
         "--schema-registry",
         metavar="URL",
-        help="The schema registry of the other cluster, to copy schemas with their ids. The URL can have credentials: "
-        "http://USER:PASSWORD@HOST:8081.",
+        help="The schema registry of the other cluster, to copy schemas with their ids, or '' to copy none. Required "
+        "if a cluster has a registry. The URL can have credentials: http://USER:PASSWORD@HOST:8081.",
     ),
 ]
 ClusterConfig = Annotated[

@@ -20,6 +20,7 @@ from millstream.broker.extensions.mirrors.sync.schema_copies import (
     end_import,
     missing_schemas,
     topic_subjects,
+    why_not_copyable,
 )
 from millstream.broker.extensions.schemas.errors import RegistryError
 from millstream.broker.extensions.schemas.records import new_schema, schema_record, settings_record
@@ -237,6 +238,29 @@ def test_registry_with_schemas_of_its_own_is_not_changed() -> None:
     source.ask("PUT", "/config/customer", {"compatibility": "NONE"})
     copy_configs(source, target, lambda *_: None)
     assert target.ask("GET", "/config/customer") is None
+
+
+def test_same_subject_and_id_with_another_schema_is_not_taken_for_a_copy() -> None:
+    source, target = Registry(), Registry()
+    source.register("orders-value", '"int"')
+    target.register("orders-value", '"string"')
+
+    assert "version 1 of orders-value" in why_not_copyable(source, target)
+    assert [kind for kind, _, _ in copied(source, target)] == ["schemas"]
+
+
+def test_own_schemas_are_in_the_way_only_of_schemas_that_the_target_lacks() -> None:
+    source, target = filled(Registry()), Registry()
+    assert not why_not_copyable(source, target)
+    copied(source, target)
+    end_import(target)
+    source.register("late", '"float"')
+    assert not why_not_copyable(source, target)
+    assert not why_not_copyable(target, source)
+
+    target.register("local", '"bytes"')
+
+    assert "version 1 of local" in why_not_copyable(source, target)
 
 
 @pytest.mark.exhaustive

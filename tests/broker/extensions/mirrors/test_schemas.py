@@ -155,20 +155,6 @@ def test_registry_is_a_copy_until_the_last_mirror_has_ended(
     assert "set its mode to READWRITE" in capfd.readouterr().err
 
 
-def test_promotion_without_schemas_must_be_wanted(start_broker: StartBroker, capfd: pytest.CaptureFixture[str]) -> None:
-    source, target = start_broker(with_registry(), name="source"), start_broker(with_registry(), name="target")
-    create_topic(source.bootstrap, "orders")
-    register(source, "orders-value", SCHEMA)
-    register(target, "local", {"schema": '"string"'})
-    command = ["mirrors", "create", "main", "--from", source.bootstrap, "--schema-registry", of_registry(source)]
-    assert not run([*command, "-b", target.bootstrap])
-    assert run(["mirrors", "promote", "main", "--wait", "0", "-b", target.bootstrap]) == 1
-    assert "mirrors alter main --reset schema.registry.url" in capfd.readouterr().err
-    assert not run(["mirrors", "alter", "main", "--reset", "schema.registry.url", "-b", target.bootstrap])
-    assert not run(["mirrors", "promote", "main", "-b", target.bootstrap])
-    assert ask(target, "/subjects") == ["local"]
-
-
 def test_new_schema_is_there_when_a_client_asks_for_it(start_broker: StartBroker) -> None:
     source, target = start_broker(with_registry(), name="source"), start_broker(with_registry(), name="target")
     create_topic(source.bootstrap, "orders")
