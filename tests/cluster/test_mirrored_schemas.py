@@ -85,7 +85,7 @@ def test_one_registry_becomes_a_copy_when_two_mirrors_begin_at_the_same_time() -
         mirrors = [Mirrored(east.bootstrap, west.bootstrap), Mirrored(west.bootstrap, east.bootstrap)]
         registries = [each.schema_registry for each in (east, west)]
         for mirrored, prefix in zip(mirrors, ("east.", "west."), strict=True):
-            mirrored.create(mirror_topic_prefix=prefix)
+            mirrored.create(mirror_topic_prefix=prefix, schema_registry_url="")
         with ThreadPoolExecutor() as threads:
             changes = [AlterMirror("main", {"schema.registry.url": each}) for each in registries]
             list(threads.map(Mirrored.send, mirrors, changes))

@@ -447,7 +447,9 @@ def rebuild_metadata(site):
         temporary.model = model
         recover(temporary, third, missing)
         temporary.create_users_and_limits()
-        site.run(f"mirrors create rescue --from {third.bootstrap} --topics {'|'.join(missing)} --once")
+        site.run(
+            f"mirrors create rescue --from {third.bootstrap} --topics {'|'.join(missing)} --schema-registry= --once"
+        )
         third.kill()
 
     for topic, settings in (model.settings | {DEAD_LETTERS[0]: DEAD_LETTER_SETTINGS}).items():
@@ -573,8 +575,8 @@ def copy_in_other_ways(site, standby, places):
     standby.run("topics delete payments")
     with standby.section("mirrors.md", "Fill a node once", places) as page:
         page.run_through("--once")
-    site.run(f"mirrors create out --to {standby.bootstrap} --topics partly --prefix sent.")
-    standby.run(f"mirrors create in --from {site.bootstrap} --topics partly --prefix east.")
+    site.run(f"mirrors create out --to {standby.bootstrap} --topics partly --prefix sent. --schema-registry=")
+    standby.run(f"mirrors create in --from {site.bootstrap} --topics partly --prefix east. --schema-registry=")
     wait_until_copied(standby, "in")
     wait_until_copied(site, "out")
 

@@ -270,7 +270,7 @@ class Site(Cluster):
         neighbour.model = copy.deepcopy(self.model)
         neighbour.model.forget(*TOPICS.keys() - set(SHARED))
         neighbour.start()
-        neighbour.run(f"mirrors create m --from {self.bootstrap} --topics {'|'.join(SHARED)} --once")
+        neighbour.run(f"mirrors create m --from {self.bootstrap} --topics {'|'.join(SHARED)} --schema-registry= --once")
         neighbour.upload()
         neighbour.kill()
 

@@ -100,7 +100,7 @@ def test_promotion_is_refused_until_the_source_is_quiet_and_offsets_and_schemas_
 
     source.create(topic, "a")
     with registry_that_hides_its_schemas() as url, TopicMirror(proxy, other, topic) as mirror:
-        mirror.follow()
+        mirror.follow(schema_registry_url="")
         with answering(proxy, ApiKey.LIST_GROUPS, write):
             assert mirror.change("promote").refusals == [f"{topic}-0 still gets records at the source"]
 
@@ -127,7 +127,7 @@ def test_promotion_waits_for_a_slow_producer_before_it_copies_offsets(proxied, o
 
     source.create(topic)
     with TopicMirror(proxy, other, topic) as mirror:
-        mirror.follow()
+        mirror.follow(schema_registry_url="")
         now_ms = time.time_ns() // 1_000_000
         for age_s in (59, 40, 21, 2, -17):  # the last one is ahead, in case this machine is busy
             source.write(topic, "a", timestamp=now_ms - 1000 * age_s)
@@ -143,7 +143,7 @@ def test_promotion_waits_for_a_slow_producer_before_it_copies_offsets(proxied, o
 def diverge(old, standby, topic, **settings):
     """After the records that `old` has now, it gets "cde", and `standby` gets "wxyz"."""
     with TopicMirror(old, standby, topic) as away:
-        away.follow(**settings)
+        away.follow(schema_registry_url="", **settings)
     old.write(topic, "cde")
     standby.write(topic, "wxyz")
 
@@ -155,7 +155,7 @@ def test_cut_copy_gets_no_records_until_a_failed_rewind_was_repeated(proxied, ot
     commit_offsets(old.client, topic, {(topic, 0): 5})
     with TopicMirror(other, old, topic) as mirror:
         with answering(proxy, ApiKey.LIST_GROUPS, refuse):
-            mirror.begin(existing=True)
+            mirror.begin(existing=True, schema_registry_url="")
             mirror.wait(lambda status: "until its groups are rewound" in str(status), "a rewind has failed")
             assert old.read(topic) == "ab"
 
@@ -201,7 +201,7 @@ def failback(proxied, other, topic):
 def test_failover_completes_the_cut_of_a_tiered_copy_and_keeps_the_shared_records(failback, other, store, topic):
     """The remote records are cut first. Only the local cut needs the object store."""
     away = store.rename(store.with_name(topic))
-    failback.begin(existing=True, topic_properties_exclude=".*")
+    failback.begin(existing=True, topic_properties_exclude=".*", schema_registry_url="")
     wait_until(lambda: listed_offset(other, topic, EARLIEST) >= 4, "the remote cut has left a hole")
 
     failback.change("failover")
@@ -217,7 +217,7 @@ def test_tiered_copy_reports_its_cut_first_and_then_deletes_like_its_source(fail
     topic_id = metadata.image.topic(topic).topic_id
     metadata.subscribe(lambda _, image: images.append(image))
 
-    failback.follow(existing=True, topic_properties_exclude=".*")
+    failback.follow(existing=True, topic_properties_exclude=".*", schema_registry_url="")
     source.delete_before(topic, 1)
 
     first_cut = next(image for image in images if image.remote_logs[topic_id, 0].end_offset == 2)
@@ -239,7 +239,7 @@ def test_deleted_outgoing_mirror_does_not_repeat_an_interrupted_read(proxied, ot
 
     node.create(topic, "a")
     with answering(proxy, api, hold_the_first), TopicMirror(other, node, topic) as mirror:
-        mirror.begin(mirror_direction="out")
+        mirror.begin(mirror_direction="out", schema_registry_url="")
         wait_until(lambda: requests)
     is_over.set()
 

@@ -24,6 +24,7 @@ from millstream.broker.tools.cli.app import run
 from millstream.protocol.config_numbers import ResourceType
 
 pytestmark = [pytest.mark.slow, pytest.mark.exhaustive]
+NO_SCHEMAS = "--schema-registry="
 SETTINGS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",
@@ -58,7 +59,7 @@ def name(old, new):
 
 def diverge(old, new, name, capfd):
     """The old cluster gets 5 records of its own, and the new one 8. Returns the mirror for the failback."""
-    Commands(name, new.bootstrap, capfd).create("--from", old.bootstrap, "--once")
+    Commands(name, new.bootstrap, capfd).create("--from", old.bootstrap, NO_SCHEMAS, "--once")
     deliver(producer(old.bootstrap), name, [{"value": b"lost"}] * 5)
     new.produce(name, ["new"] * 8)
     return Commands(name, old.bootstrap, capfd)
@@ -91,7 +92,7 @@ def offset_of(cluster, name):
 def test_failback_rewinds_a_group_that_has_a_member_and_that_the_source_lacks(old, new, name, capfd):
     back = diverge(old, new, name, capfd)
     with member_at_the_end(old, name, "classic"):
-        back.create("--from", new.bootstrap, "--existing", "--once")
+        back.create("--from", new.bootstrap, NO_SCHEMAS, "--existing", "--once")
 
         assert offset_of(old, name) == 3
 
@@ -104,7 +105,7 @@ def test_failback_delivers_each_new_job_once_when_a_worker_keeps_running(old, ne
         worker.subscribe([name])
         assert work(worker, 9).count(b"lost") == 5
 
-        back.create("--from", new.bootstrap, "--existing", "--once")
+        back.create("--from", new.bootstrap, NO_SCHEMAS, "--existing", "--once")
 
         assert work(worker, 8) == [b"new"] * 8
 
@@ -122,7 +123,7 @@ def test_truncated_copy_waits_until_its_groups_are_rewound_also_after_a_crash(no
     deliver(producer(node.bootstrap), name, [{"value": b"common"}] * 3)
     back = diverge(node, new, name, capfd)
     with member_at_the_end(node, name):
-        back.create("--from", new.bootstrap, "--existing")
+        back.create("--from", new.bootstrap, NO_SCHEMAS, "--existing")
         wait_until(lambda: "waits until its groups are rewound" in back.run("status")[1])
         assert values(node.bootstrap, name) == [b"common"] * 3
 
@@ -142,7 +143,7 @@ def test_truncated_copy_warns_and_continues_when_the_node_may_not_rewind(new, na
         commit_offsets(client, name, {(name, 0): 8})
         grant(strict, name, "another")
 
-        back.create("--from", new.bootstrap, "--existing", "--once")
+        back.create("--from", new.bootstrap, NO_SCHEMAS, "--existing", "--once")
 
         wait_until(lambda: f"groups may skip new records in {name}-0 from offset 3 on" in strict.log_tail(200))
 
@@ -167,10 +168,10 @@ def test_only_acls_of_topics_that_are_still_copied_follow_the_source(old, new, n
     for user, topic in (("shop", name), ("former", name), ("bank", f"{name}-other")):
         grant(old, user, topic)
     mirror = Commands(name, new.bootstrap, capfd)
-    mirror.create("--from", old.bootstrap, topics=f"{name}-other" if has_own_mirror else "")
+    mirror.create("--from", old.bootstrap, NO_SCHEMAS, topics=f"{name}-other" if has_own_mirror else "")
     mirror.wait_until_synced()
     if has_own_mirror:
-        Commands("own", new.bootstrap, capfd).create("--from", old.bootstrap, "--once", topics=name)
+        Commands("own", new.bootstrap, capfd).create("--from", old.bootstrap, NO_SCHEMAS, "--once", topics=name)
     else:
         assert mirror.run("failover", "--topics", name)[0] == 0
 
@@ -218,7 +219,7 @@ def test_commands_list_what_is_left_out_and_succeed(old, new, name, capfd, is_ou
         set_start_offsets(client, f"{name}-workers", {(name, 0): 1})
     mirror = Commands(name, (old if is_outgoing else new).bootstrap, capfd)
     other = ("--to", new.bootstrap) if is_outgoing else ("--from", old.bootstrap)
-    mirror.create(*other, "--set=acls.include=none", "--set=groups.exclude=.*")
+    mirror.create(*other, NO_SCHEMAS, "--set=acls.include=none", "--set=groups.exclude=.*")
     mirror.wait_until_synced()
 
     for command in ["sync", "verify"] + ([] if is_outgoing else ["failover --dry-run", "promote"]):

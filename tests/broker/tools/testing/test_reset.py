@@ -412,7 +412,9 @@ def test_passed_queue_time_does_not_shorten_the_delays_of_the_next_test(cluster,
 def test_mirror_is_deleted_and_its_source_is_unchanged(cluster, client):
     with millstream.Cluster() as source:
         source.produce("copied", "one")
-        send_command(client, CreateMirror("old", {"bootstrap.servers": source.bootstrap}), Outcome)
+        send_command(
+            client, CreateMirror("old", {"bootstrap.servers": source.bootstrap, "schema.registry.url": ""}), Outcome
+        )
         cluster.wait_for_records("copied")
 
         cluster.reset()

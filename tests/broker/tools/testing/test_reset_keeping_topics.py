@@ -238,7 +238,9 @@ def test_tiered_topic_is_emptied_although_topics_cannot_be_deleted(nodes, tmp_pa
 def test_mirror_and_its_copies_are_deleted(cluster, client):
     with millstream.Cluster() as source:
         source.produce("copied", "one")
-        send_command(client, CreateMirror("old", {"bootstrap.servers": source.bootstrap}), Outcome)
+        send_command(
+            client, CreateMirror("old", {"bootstrap.servers": source.bootstrap, "schema.registry.url": ""}), Outcome
+        )
         cluster.wait_for_records("copied")
 
         cluster.reset(keep_topics=True)
