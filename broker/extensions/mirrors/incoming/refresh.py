@@ -38,9 +38,9 @@ from millstream.protocol.messages.metadata import MetadataResponseTopic
 
 logger = logging.getLogger(__name__)
 
-# The functions that each refresh calls, in this order.
+# The functions that each refresh calls, in this order. Schemas come last: copying thousands takes minutes, and a
+# client that needs one earlier gets it on demand.
 SYNCS = (
-    sync_schemas,
     sync_partitions,
     sync_topic_settings,
     sync_group_settings,
@@ -49,6 +49,7 @@ SYNCS = (
     sync_acls,
     sync_cluster_settings,
     sync_unselected_state,
+    sync_schemas,
 )
 # If a function of SYNCS fails, the status lists a skipped item with the name ALL. Its kind comes from the function's
 # name, such as GROUP_OFFSETS for `sync_group_offsets`.
@@ -165,7 +166,7 @@ class Refresher:
 
 
 async def copy_the_rest(run: MirrorRun) -> None:
-    """Copy schemas, partition counts, settings, groups and ACLs. Anything not copied is added to `run.skipped`."""
+    """Copy partition counts, settings, groups, ACLs and schemas. Anything not copied is added to `run.skipped`."""
     for sync in SYNCS:
         try:
             await sync(run)

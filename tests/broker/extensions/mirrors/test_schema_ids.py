@@ -1,10 +1,15 @@
 """The schema ids in copied records keep their meaning, unless the user declines the schemas."""
 
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
 import pytest
 from support.mirrors import NAME
+from support.mirrors.commands import setting
 from support.mirrors.on_threads import TopicMirror
 from support.processes.ports import free_ports
 from support.thread_node import ThreadNode
+from support.waiting import DEADLINE_S, wait_until
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import AlterMirror, describe_mirrors
@@ -88,3 +93,31 @@ def test_schemas_of_this_cluster_stop_a_new_mirror_and_a_promotion(tmp_path):
         OwnRegistry(here.client).ask("DELETE", "/subjects/local")
         assert "Not copied: schema version 1 of orders-value" in str(mirror.change("promote").refusals)
         assert mirror.sync().is_partial
+
+
+def test_settings_are_copied_while_the_registry_of_the_source_is_still_being_read(tmp_path):
+    may_answer = threading.Event()
+
+    class Slow(BaseHTTPRequestHandler):
+        def do_GET(self):
+            if self.path.startswith("/schemas"):
+                may_answer.wait(DEADLINE_S)
+            self.send_response(404 if self.path.startswith("/config") else 200)
+            self.end_headers()
+            self.wfile.write(b'{"error_code": 40408}' if self.path.startswith("/config") else b"[]")
+
+    with (
+        ThreadingHTTPServer(("127.0.0.1", 0), Slow) as registry,
+        ThreadNode(tmp_path / "there") as there,
+        ThreadNode(tmp_path / "here", with_registry()) as here,
+        TopicMirror(there, here, "orders") as mirror,
+    ):
+        threading.Thread(target=registry.serve_forever, args=[0.01], daemon=True).start()
+        there.create("orders", configs={"retention.ms": "1234567"})
+        mirror.create("orders", schema_registry_url=f"http://127.0.0.1:{registry.server_port}")
+
+        wait_until(lambda: setting(here.bootstrap, "orders", "retention.ms") == "1234567")
+        assert mirror.status().refreshed_ms is None
+        may_answer.set()
+        mirror.wait(lambda status: status.refreshed_ms, "the first refresh")
+        registry.shutdown()
