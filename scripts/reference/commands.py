@@ -31,7 +31,7 @@ EXIT_CODES = [
     ["", "`bench`", "a record was lost, duplicated, reordered or corrupt, or a run failed"],
     ["3", "`apply`", "`--dry-run` found a difference, or a topic has more partitions or another replication factor"],
     ["", "`mirrors verify`, `sync`", "the two clusters differ, or a copy has failed"],
-    ["", "`mirrors create --once`", "the copy lacks topics, records, the offsets of all groups, or all schemas"],
+    ["", "`mirrors create --once`", "the copy lacks topics, records, offsets of groups, or schemas"],
     ["", "`mirrors pause`, `resume`", "some topics go on copying, or stay failed. If no topic changed, the code is 1"],
     ["", "`mirrors promote`, `failover`", "only some topics are promoted or writable, or the source has late records"],
     [f"{INTERRUPTED}", "all", "interrupted with Ctrl-C"],

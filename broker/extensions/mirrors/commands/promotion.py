@@ -36,6 +36,7 @@ from millstream.broker.extensions.mirrors.incoming.origins import find_own
 from millstream.broker.extensions.mirrors.incoming.refresh import (
     ALL,
     GROUP_OFFSETS,
+    SHARE_GROUPS,
     copy_the_rest,
     hidden_topics,
     mirror_new_topics,
@@ -50,6 +51,7 @@ from millstream.broker.extensions.mirrors.settings import (
 )
 from millstream.broker.extensions.mirrors.source import SourceMetadata, ask_once, read_metadata
 from millstream.broker.extensions.mirrors.sync.context import MirrorRun
+from millstream.broker.extensions.mirrors.sync.group_offsets import ONE_GROUP
 from millstream.broker.extensions.mirrors.sync.left_out import NEVER_COPIED, kinds_left_out
 from millstream.broker.extensions.mirrors.sync.registries import (
     ALL_SCHEMAS,
@@ -222,19 +224,28 @@ async def _prepare_promotion(
         return
     skipped = await _copy_the_rest(mirrors, command.name)
     outcome.messages += map(_sentence, skipped)
-    # A promotion is refused if group offsets or schemas could not be copied: groups would skip or repeat records, or
-    # could not read them. For each of the two, this has the command that proceeds anyway.
-    # Do not suggest `failover` for schemas: unlike `promote`, it does not copy the latest group offsets.
-    declining = f"alter {command.name} --schema-registry '', and promote again"
-    without = {GROUP_OFFSETS: f"failover {command.name}", ALL_SCHEMAS: declining, ONE_SCHEMA: declining}
     outcome.refusals = [
-        f"{_sentence(each)} To go on without them: millstream mirrors {without[each.kind]}"
+        f"{_sentence(each)} To go on without them: millstream mirrors {way.format(command.name)}"
         for each in skipped
-        if each.kind == ONE_SCHEMA or (each.name == ALL and each.kind in without)
+        if (way := _way_around(each))
     ]
     if not outcome.refusals:
         await asyncio.sleep(max(quiet_since_s + QUIET_S, slow_until_s) - time.monotonic())
         outcome.refusals = await still_growing(mirrors.link(command.name), topics, missing)
+
+
+def _way_around(skipped: Skipped) -> str:
+    """The command that lets clients move without this item. Empty if they can move anyway.
+
+    Without their offsets, groups would skip or repeat records. Without schemas, they could not read them."""
+    if skipped.name == ALL and skipped.kind in (GROUP_OFFSETS, SHARE_GROUPS):
+        return "failover {}"
+    # Do not suggest `failover` for the others: unlike `promote`, it does not copy the latest group offsets.
+    if skipped.kind == ONE_GROUP:
+        return "alter {} --set groups.exclude=REGEX, and promote again"
+    if skipped.kind == ONE_SCHEMA or (skipped.kind, skipped.name) == (ALL_SCHEMAS, ALL):
+        return "alter {} --schema-registry '', and promote again"
+    return ""
 
 
 async def _expect_slow_producers(mirrors: Mirrors, name: str, missing: Missing, outcome: Outcome) -> float:
@@ -350,7 +361,7 @@ async def sync_mirror(mirrors: Mirrors, command: SyncMirror) -> Outcome:
         outcome.messages += map(_doubt, doubts)
     skipped = await _copy_the_rest(mirrors, command.name)
     outcome.messages += map(_sentence, skipped)
-    outcome.is_partial = _lacks_essentials(skipped) or any(each.kind == ONE_SCHEMA for each in skipped)
+    outcome.is_partial = any(map(_way_around, skipped))
     return outcome
 
 

@@ -53,7 +53,7 @@ SYNCS = (
 )
 # If a function of SYNCS fails, the status lists a skipped item with the name ALL. Its kind comes from the function's
 # name, such as GROUP_OFFSETS for `sync_group_offsets`.
-GROUP_OFFSETS = "group offsets"
+GROUP_OFFSETS, SHARE_GROUPS = "group offsets", "share groups"
 ALL = "all"
 
 

@@ -21,6 +21,8 @@ from millstream.protocol.messages.groups import SHARE_PROTOCOL
 from millstream.protocol.messages.list_offsets import LATEST
 
 FINISHED_JOBS = "finished jobs"
+# The kind under which the status reports that the offsets of a group could not be read or committed.
+ONE_GROUP = "offsets of the group"
 KEEPS_OWN = "it has members at the copy, so it keeps its offsets. To copy the offsets, stop these members"
 
 
@@ -75,7 +77,10 @@ class GroupCopier:
                 try:
                     copy(group.group_id, source, target)
                 except KafkaError as error:
-                    self.skip("group", group.group_id, KEEPS_OWN if error.code in HAS_MEMBERS else str(error))
+                    if error.code in HAS_MEMBERS:
+                        self.skip("group", group.group_id, KEEPS_OWN)
+                    else:
+                        self.skip(ONE_GROUP, group.group_id, str(error))
 
     def _copy_group(self, group: str, source: Client, target: Client) -> None:
         found = committed_in_full(source, group).items()

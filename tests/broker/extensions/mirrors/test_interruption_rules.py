@@ -114,6 +114,27 @@ def test_promotion_is_refused_until_the_source_is_quiet_and_offsets_and_schemas_
         assert mirror.status().topics[0].state == "MIRRORING"
 
 
+def test_promotion_is_refused_until_a_group_that_cannot_be_read_is_excluded(proxied, other, topic):
+    source, proxy = proxied
+
+    def deny(request, ask):
+        response = ask()
+        for group in response.groups:
+            group.error_code = ErrorCode.GROUP_AUTHORIZATION_FAILED
+        return response
+
+    source.create(topic, "a")
+    commit_offsets(source.client, topic, {(topic, 0): 1})
+    with answering(proxy, ApiKey.OFFSET_FETCH, deny), TopicMirror(proxy, other, topic) as mirror:
+        mirror.follow(schema_registry_url="")
+
+        assert "groups.exclude" in str(mirror.change("promote").refusals)
+        assert mirror.sync().is_partial
+
+        mirror.send(AlterMirror(NAME, {"groups.exclude": topic}))
+        mirror.stop("promote", topic)
+
+
 def test_promotion_waits_for_a_slow_producer_before_it_copies_offsets(proxied, other, topic, monkeypatch):
     monkeypatch.setattr(producer_pauses, "ASKING_S_MAX", DEADLINE_S)
     source, proxy = proxied
