@@ -3,7 +3,7 @@
 The metadata says which replicas have all acknowledged records. A directory may have been deleted since, or a file may
 have lost its end. So the broker reports such replicas before it leads anything, and no empty log takes the place of a
 missing one until another replica leads: see `controller/lost_replicas.py`.
-If the partition has no other replica, the broker creates the empty log at once, as in Kafka, and logs the loss.
+A partition without another replica waits, too, but only if its directory is missing: no copy could restore a lost end.
 
 A node of a release before 2026-12-26 notices lost files only if the log ends before its stored high watermark.
 
@@ -144,10 +144,10 @@ class ReplicaFiles:
     # --- queries ---------------------------------------------------------------------------------------------------
 
     def must_wait(self, topic: TopicImage, assigned: PartitionImage) -> bool:
-        """Whether the missing log of this replica must not be created, because other replicas may have its records."""
+        """Whether the missing log of this replica must not be created, because its records may exist elsewhere."""
         key = (topic.topic_id, assigned.partition)
         is_offline = (topic.name, assigned.partition) in self._logs.offline
-        if len(assigned.replicas) == 1 or is_offline or self._logs.find(*key) is not None:
+        if is_offline or self._logs.find(*key) is not None:
             return False
         if assigned.leader == NO_LEADER:
             return True
@@ -207,12 +207,17 @@ class ReplicaFiles:
         return found
 
     def _state(self, topic: TopicImage, assigned: PartitionImage) -> ReplicaState | None:
-        """Returns the state of a replica's files. None if it is not known yet, or if there is no other replica."""
+        """Returns the state of a replica's files. None if it is not known yet, or if no election depends on it."""
         key, name = (topic.topic_id, assigned.partition), (topic.name, assigned.partition)
-        if (len(assigned.replicas) == 1 and power_failure_offset(assigned) is None) or self._logs.will_reopen(*name):
+        if self._logs.will_reopen(*name):
             return None
-        log = self._logs.find(*key)
-        if key in self.lost or name in self._logs.offline or (log is None and key in self._logs.journalled_without_log):
+        log, is_offline = self._logs.find(*key), name in self._logs.offline
+        had_records = key in self.lost or (log is None and key in self._logs.journalled_without_log)
+        if len(assigned.replicas) == 1 and power_failure_offset(assigned) is None:
+            if assigned.last_directory != FILES_LOST:
+                return ReplicaState.LOST_RECORDS if had_records and log is None and not is_offline else None
+            had_records |= log is None  # the journal may have dropped the entries that showed it
+        if had_records or is_offline:
             return ReplicaState.LOST_RECORDS
         may_be_new = assigned.last_directory == FILES_LOST and self._node_id not in assigned.eligible_replicas
         if log is None or (may_be_new and not log.log_end_offset):

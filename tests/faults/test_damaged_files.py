@@ -20,6 +20,7 @@ from support.faults.wire import Wire, produce_request
 from support.log.batches import batch, records_of
 from support.processes.broker_process import BrokerProcess
 
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
 
 StartBroker = Callable[..., BrokerProcess]
@@ -258,14 +259,15 @@ def test_partition_is_offline_when_its_partition_metadata_is_damaged(damage: Dam
 
 
 @pytest.mark.parametrize("end", ["stopped", "killed"])
-def test_partition_starts_empty_and_logs_it_when_its_directory_is_missing(damage: Damage, end: str) -> None:
+def test_partition_without_its_directory_starts_empty_once_the_loss_is_accepted(damage: Damage, end: str) -> None:
     """Old journal entries must not come back over the new records at the next restart."""
     damaged = damage(end)
     shutil.rmtree(damaged.data / "t-0")
 
     broker = damaged.start()
 
-    assert "partition t-0 has no directory and starts empty" in broker.log_text()
+    assert "t-0 (waits for the files of broker 1)" in broker.log_text()
+    assert run(["partitions", "elect-leaders", "t:0", "--unclean", "--yes", "-b", broker.bootstrap]) == 0
     with Wire(broker.bootstrap) as wire:
         assert read(wire, "t") == []
         assert wire.produce("t", batch(b"new", timestamp=now_ms())).base_offset == 0

@@ -27,6 +27,7 @@ from simulation.replication.test_cluster_scenarios import TOPIC, leader_of
 from simulation.replication.test_transaction_scenarios import address_of, run
 from simulation.scenarios.scenario import run_cluster_seed
 from simulation.storage.test_compaction import produce
+from simulation.storage.test_operator_scenarios import elect_unclean
 from simulation.workloads.tiered_topics import CONFIGS, TIERED_SETTINGS, start_tiered_clients
 
 FAULTS_MAX = 5
@@ -239,6 +240,8 @@ def test_copies_stay_when_the_only_replica_loses_its_directory() -> None:
     leader.kill()
     leader.machine.disk.remove_directory(f"{DATA_DIRECTORY}/{TOPIC}-0")
     leader.start()
+    world.run_until(cluster.is_ready, within_s=10)
+    assert not elect_unclean(cluster).error_code
     world.run_until(lambda: leader.leads(TOPIC, 0), within_s=60, what="the replica leads again")
 
     write(cluster, 5, 10)

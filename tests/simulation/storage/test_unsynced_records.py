@@ -9,7 +9,7 @@ from simulation.faults.stored_files import take
 from simulation.machines.broker import SimulatedBroker
 from simulation.replication.test_cluster_scenarios import TOPIC, leader_of
 from simulation.storage.test_old_copies import send_records
-from simulation.storage.test_operator_scenarios import PARTITION, start_in_order, written_cluster
+from simulation.storage.test_operator_scenarios import PARTITION, elect_unclean, start_in_order, written_cluster
 
 # Nothing is synced before its acknowledgement, unless it must be.
 SETTINGS = {
@@ -33,6 +33,7 @@ def test_records_survive_a_kill_when_the_journal_empties_their_partition(kills: 
     owner.kill()
     take(owner.machine.disk, PARTITION)
     start_in_order(cluster, owner)
+    assert not elect_unclean(cluster).error_code
 
     for number in range(kills):
         send_records(cluster, f"later-{number}")
