@@ -18,6 +18,9 @@ Clocks agree if they differ by at most a minute. Nodes with the same `broker.mac
 shows a time before 2020 was never set, and is ignored. The only controller of a cluster trusts its own clock when no
 other node answers. TLS, Kerberos and OAuth always use the machine's clock.
 
+A node without other clocks cannot tell a long downtime from a start with a clock that is ahead. So for one day, a
+downtime of more than a day does not count towards the age of stored data.
+
 Only a partition's leader applies `retention.ms`, so a follower's wrong clock makes no record expire.
 """
 
@@ -161,8 +164,14 @@ class ExpiryClock:
         """The time from which the age of a record counts. Compare it with an `expiry_ms` that was read first.
 
         It is later than `timestamp` if a node's clock showed that time while it was behind. Otherwise, the
-        correction of the clock would expire what was just written."""
-        return max(self._of_machine.dated(timestamp), self._of_nodes.dated(timestamp))
+        correction of the clock would expire what was just written. It is also later after a doubtful downtime."""
+        timestamp = max(self._of_machine.dated(timestamp), self._of_nodes.dated(timestamp))
+        started_at_ms = self._trusted + self._started_ms
+        downtime_ms = started_at_ms - self._last_write_ms
+        if downtime_ms <= JUMP_MS_MAX or not SET_SINCE_MS <= timestamp < started_at_ms or self._others:
+            return timestamp
+        is_doubtful = self._last_write_ms >= SET_SINCE_MS and self.uptime_ms() - self._started_ms < CONFIRMED_AFTER_MS
+        return min(timestamp + downtime_ms, started_at_ms) if is_doubtful else timestamp
 
     def dated_by_node(self, timestamp: int) -> int:
         """`dated` for a timestamp that a node has written. That of a clock which was not set counts from this start.

@@ -131,6 +131,21 @@ def test_clock_that_was_behind_counts_at_once_and_its_timestamps_keep_their_age(
     assert clock.has_jumped
 
 
+def test_long_downtime_of_a_single_node_counts_after_a_day():
+    clocks, clock = started(30 * DAY_MS, last_write_ms=NOW_MS)
+    clocks.run(CONFIRMED_AFTER_MS - 1)
+    assert clock.expiry_ms() - clock.dated(NOW_MS - 1000) == 1000 + CONFIRMED_AFTER_MS - 1
+    assert clock.dated(clock.now_ms()) == clock.earliest_ms() == clocks.wall_ms
+    clocks.run(1)
+    assert clock.dated(NOW_MS - 1000) == NOW_MS - 1000
+
+
+@pytest.mark.parametrize(("downtime_ms", "others"), [(JUMP_MS_MAX, ()), (30 * DAY_MS, [RIGHT + 30 * DAY_MS])])
+def test_downtime_counts_at_once_when_it_is_short_or_another_clock_confirms_it(downtime_ms, others):
+    _, clock = started(downtime_ms, last_write_ms=NOW_MS, others=others)
+    assert clock.expiry_ms() - clock.dated(NOW_MS) == downtime_ms
+
+
 def test_timestamps_keep_their_age_when_the_majority_was_behind():
     _, clock = started(last_write_ms=NOW_MS, others=[RIGHT - 30 * DAY_MS] * 2)
     written_ms = clock.now_ms()

@@ -255,3 +255,22 @@ def test_wrong_timestamp_is_refused_when_only_the_clock_of_its_leader_was_just_s
 
     assert run(cluster, produce_with_the_time_of(cluster, leader), 8) == ErrorCode.INVALID_TIMESTAMP
     cluster.world.close()
+
+
+@pytest.mark.parametrize("is_corrected", mostly_exhaustive([True, False]))
+def test_records_expire_by_their_real_age_when_a_single_node_starts_with_its_clock_ahead(is_corrected):
+    cluster = single_node(EXPIRING_SETTINGS | {"log.retention.ms": "30000"}, 0)
+    node = cluster.brokers[1]
+    write(cluster)
+
+    boot(cluster, node, MONTH_MS)
+    cluster.world.run_for(10)
+    if is_corrected:
+        node.machine.clock.set_error(0)
+    cluster.world.run_for(10)
+
+    assert counts(cluster) == [1]
+    assert not clock_problems(cluster)
+    cluster.world.run_for(30)
+    assert counts(cluster) == [0]
+    cluster.world.close()
