@@ -23,6 +23,7 @@ from operator import itemgetter
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.leadership import active_replicas, choose_leader
 from millstream.broker.metadata import BrokerRegistration, MetadataImage, PartitionRecord, is_rebuilt
+from millstream.broker.metadata.state_topics import STATE_OF
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 REPLICAS_MAX_BY_DEFAULT = 3
@@ -40,6 +41,19 @@ def default_replication_factor(image: MetadataImage, config: BrokerConfig) -> in
     is_voting_broker = config.is_broker and config.is_controller
     voters = [voter.node_id for voter in config.controller_quorum_voters] if is_voting_broker else []
     return min(REPLICAS_MAX_BY_DEFAULT, max(1, len(image.machines_of({*image.brokers, *voters}))))
+
+
+def factor_of_new_topics(image: MetadataImage, config: BrokerConfig, voters: Iterable[int]) -> int:
+    """The replication factor of a client's topic whose request has none.
+
+    Separate controllers cannot know how many brokers will come. Until a cluster has a topic, it expects as many as it
+    has `voters`, because several voters are only worth having if the topics survive a failure, too."""
+    if config.default_replication_factor is not None:
+        return config.default_replication_factor
+    expected = min(REPLICAS_MAX_BY_DEFAULT, len(image.machines_of(voters)))
+    if len(image.brokers) < expected and all(name in STATE_OF for name in image.topics_by_name):
+        return expected
+    return default_replication_factor(image, config)
 
 
 def possible_replication_factor(image: MetadataImage, configured: int) -> int:
@@ -63,7 +77,8 @@ def place_replicas(
     if replication_factor > len(brokers):
         raise KafkaError(
             ErrorCode.INVALID_REPLICATION_FACTOR,
-            f"replication factor {replication_factor} is larger than the number of registered brokers, {len(brokers)}",
+            f"replication factor {replication_factor} is larger than the number of registered brokers, {len(brokers)}: "
+            "start more brokers, or set a lower factor for the topic or as default.replication.factor",
         )
     active = _interleave([broker for broker in brokers if broker.is_active])
     if not active:

@@ -18,7 +18,7 @@ from millstream.broker.controller.mirrors.definitions import (
     unknown_mirror,
 )
 from millstream.broker.controller.mirrors.reports import EPOCH_STEP, raise_epoch
-from millstream.broker.controller.placement import default_replication_factor, possible_replication_factor
+from millstream.broker.controller.placement import factor_of_new_topics, possible_replication_factor
 from millstream.broker.metadata import (
     SCHEMAS,
     MetadataImage,
@@ -101,7 +101,7 @@ def _new_mirrored_topic(
             "the other registry: millstream mirrors alter --schema-registry",
         )
     topic = NewTopic(source.name, num_partitions=len(source.leader_epochs), configs=configs)
-    factor = config.default_replication_factor or default_replication_factor(image, config)
+    factor = factor_of_new_topics(image, config, [voter.node_id for voter in config.controller_quorum_voters])
     records, [result] = decide_create_topics(
         image,
         [topic],

@@ -10,7 +10,7 @@ from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.internal import FetchRaftMessagesRequest, RaftMessagesRequest
 from millstream.raft import encode_message
 from millstream.raft.messages import Heartbeat
-from simulation.clients import Connection
+from simulation.clients import Connection, admin_create_topic
 from simulation.clients.connection import Disconnected
 from simulation.invariants.internal_errors import InternalErrors
 from simulation.machines.broker import SimulatedBroker
@@ -228,3 +228,37 @@ def test_listener_for_clients_does_not_serve_the_metadata_log(start):
             await connection.call(FetchRaftMessagesRequest(node_id=9), version=0, within_s=2)
 
     run(cluster, fetch())
+
+
+@pytest.mark.parametrize(
+    ("controllers", "factor", "expected"), [(3, None, [None, None, 3]), (3, "1", [1, 1, 1]), (1, None, [1, 2, 3])]
+)
+def test_first_topic_waits_for_as_many_brokers_as_there_are_controllers(controllers, factor, expected):
+    world = World(seed=1)
+    cluster = SimulatedCluster(world, controllers=controllers, settings={"default.replication.factor": factor})
+    for controller in cluster.controllers.values():
+        controller.start()
+    factors = []
+    for node_id, broker in cluster.brokers.items():
+        broker.start()
+        world.run_until(lambda broker=broker: broker.has_joined, within_s=10)
+        factors.append(default_factor(cluster, f"topic-{node_id}"))
+    assert factors == expected
+    world.close()
+
+
+def test_cluster_that_has_a_topic_needs_no_further_brokers():
+    world = World(seed=1)
+    cluster = SimulatedCluster(world, nodes=2, controllers=3, settings={"default.replication.factor": None})
+    cluster.start()
+    world.run_until(cluster.is_ready, within_s=10)
+    create_topic(cluster, TOPIC, replicas=2)
+    assert default_factor(cluster, "second") == 2
+    world.close()
+
+
+def default_factor(cluster, name):
+    """Creates a topic without a replication factor. Returns the one that it got, or None if it was refused."""
+    if run(cluster, admin_create_topic(cluster.bootstrap[0], name, 1, -1)) is ErrorCode.INVALID_REPLICATION_FACTOR:
+        return None
+    return len(active(cluster).image.partition(name, 0).replicas)
