@@ -16,7 +16,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Container, Iterable, Mapping
 
-from millstream.broker.log import LogManager, TopicIdPartition
+from millstream.broker.log import REWIND_GROUPS, LogManager, TopicIdPartition
 from millstream.broker.metadata import (
     NO_LEADER,
     RECOVERED_EPOCH_MAX,
@@ -66,6 +66,8 @@ class ReplicaFiles:
         self._low_epochs: dict[TopicIdPartition, ReplicaReport] = {}
         # Whether the controller knows which replicas lost records, and has unfenced this broker.
         self._has_joined = False
+        # `restore` and `recover` have told the operator which partitions will be empty.
+        self._is_restored = logs.disk.exists(f"{logs.data_directory}/{REWIND_GROUPS}")
 
     # --- changes ---------------------------------------------------------------------------------------------------
 
@@ -147,7 +149,7 @@ class ReplicaFiles:
         """Whether the missing log of this replica must not be created, because its records may exist elsewhere."""
         key = (topic.topic_id, assigned.partition)
         is_offline = (topic.name, assigned.partition) in self._logs.offline
-        if is_offline or self._logs.find(*key) is not None:
+        if is_offline or self._logs.find(*key) is not None or self._may_begin_empty(assigned):
             return False
         if assigned.leader == NO_LEADER:
             return True
@@ -215,7 +217,8 @@ class ReplicaFiles:
         had_records = key in self.lost or (log is None and key in self._logs.journalled_without_log)
         if len(assigned.replicas) == 1 and power_failure_offset(assigned) is None:
             if assigned.last_directory != FILES_LOST:
-                return ReplicaState.LOST_RECORDS if had_records and log is None and not is_offline else None
+                is_missing = log is None and not is_offline and not self._may_begin_empty(assigned)
+                return ReplicaState.LOST_RECORDS if had_records and is_missing else None
             had_records |= log is None  # the journal may have dropped the entries that showed it
         if had_records or is_offline:
             return ReplicaState.LOST_RECORDS
@@ -223,6 +226,9 @@ class ReplicaFiles:
         if log is None or (may_be_new and not log.log_end_offset):
             return ReplicaState.NEVER_WRITTEN
         return ReplicaState.WHOLE
+
+    def _may_begin_empty(self, assigned: PartitionImage) -> bool:
+        return self._is_restored and len(assigned.replicas) == 1 and not assigned.last_directory
 
     def _for_election(self, key: TopicIdPartition, assigned: PartitionImage, state: ReplicaState) -> ReplicaState:
         """Tell the losses apart where an election depends on it."""

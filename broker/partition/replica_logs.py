@@ -262,15 +262,5 @@ def _log_missing_directory(log: PartitionLog, replicas: Sequence[int]) -> None:
     """Log that the metadata has this partition, but the disk does not."""
     if len(replicas) > 1:
         logger.info("partition %s has no directory: copying its records from the leader", log)
-    elif log.log_start_offset:
-        logger.warning(
-            "partition %s has no directory and continues at offset %d, after its records in the object store",
-            log,
-            log.log_start_offset,
-        )
     else:
-        logger.warning(
-            "partition %s has no directory and starts empty. If it had records, stop this node and put the "
-            "directory back",
-            log,
-        )
+        logger.info("partition %s has no directory, and begins at offset %d", log, log.log_start_offset)

@@ -11,7 +11,7 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.moves import Move
-from millstream.broker.client.offsets import end_offsets, replica_ends
+from millstream.broker.client.offsets import end_offsets, epoch_end, replica_ends
 from millstream.broker.client.partition_plans import Plan
 from millstream.broker.client.reassignments import elect_leaders, running_moves
 from millstream.broker.client.rewinding import rewind_positions
@@ -310,10 +310,14 @@ def _rewind_groups(client: Client, ends: ReplicaEnds) -> None:
 
     def ends_of_leaders() -> dict[TopicPartition, int]:
         topics = client.topics(sorted({topic for topic, _ in ends}))
-        leaders = {(topic.name, each.partition_index): each.leader_id for topic in topics for each in topic.partitions}
-        if any(leaders[one] < 0 for one in ends):
+        found = {(topic.name, each.partition_index): each for topic in topics for each in topic.partitions}
+        if any(found[one].leader_id < 0 for one in ends):
             raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE)
-        known = {one: ends[one][leaders[one]] for one in ends if leaders[one] in ends[one]}
+        known = {one: ends[one][found[one].leader_id] for one in ends if found[one].leader_id in ends[one]}
+        for one in ends.keys() - known.keys():
+            # Waiting producers write at once, so ask where the log ended before the election.
+            if (end := epoch_end(client, one, found[one].leader_epoch - 1)[1]) >= 0:
+                known[one] = end
         return known | end_offsets(client, ends.keys() - known.keys())
 
     try:

@@ -8,6 +8,7 @@ from support.thread_node import NOW_MS, ThreadNode, controller_and_brokers
 from support.waiting import wait_until
 
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
+from millstream.broker.client.reassignments import elect_leaders
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
 from millstream.broker.client.topics import create_topic
 from millstream.broker.extensions.backup import create_backup, recover_partitions, restore_backup
@@ -246,3 +247,24 @@ def test_restored_cluster_is_unhealthy_until_it_has_rewound_its_groups(tmp_path)
             assert positions(two) == [1, 2, 1, 2]
             wait_for_retention(two)
             assert (two.read("orders"), committed_offsets(two.client, "idle")) == ("ab", {("young", 0): 1})
+
+
+@pytest.mark.exhaustive
+def test_group_gets_all_new_records_of_a_lost_directory_although_a_producer_was_waiting(tmp_path, message, monkeypatch):
+    with ThreadNode(tmp_path) as node:
+        node.create("orders")
+        node.write("orders", "ab")
+        commit_offsets(node.client, "billing", {ORDERS: 2})
+    shutil.rmtree(node.data / "orders-0")
+
+    with node:
+
+        def elect_and_write(*arguments, **options):
+            result = elect_leaders(*arguments, **options)
+            node.write("orders", "cde")
+            return result
+
+        monkeypatch.setattr("millstream.broker.tools.cli.partitions.partitions.elect_leaders", elect_and_write)
+        message("partitions", "elect-leaders", "orders:0", "--unclean", "--yes", "-b", node.bootstrap)
+
+        assert committed_offsets(node.client, "billing") == {ORDERS: 0}
