@@ -43,7 +43,8 @@ class HttpRequest:
 class HttpResponse:
     """An HTTP response.
 
-    Long content is an iterator. Its next part is requested when the client has read most of the former ones."""
+    Long content is an iterator. Its next part is requested when the client has read most of the former ones. If
+    it raises ConnectionError, the client gets a response without an end."""
 
     content: bytes | AsyncIterator[bytes]
     content_type: str = "application/json"

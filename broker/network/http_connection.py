@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from http import HTTPStatus
 
@@ -158,10 +158,15 @@ class HttpConnection:
             headers.append((b"Connection", b"close"))
         status, reason = response.status.value, response.status.phrase.encode()
         head = self._protocol.send(h11.Response(status_code=status, headers=headers, reason=reason))
-        if self._wants_content:
-            async for part in _parts(response.content):
-                await self._write(head + self._protocol.send(h11.Data(data=part)))
-                head = b""
+        try:
+            if self._wants_content:
+                async for part in _parts(response.content):
+                    # An empty chunk would end the response.
+                    await self._write(head + (self._protocol.send(h11.Data(data=part)) if part else b""))
+                    head = b""
+        finally:
+            if isinstance(response.content, AsyncGenerator):
+                await response.content.aclose()
         await self._write(head + self._protocol.send(h11.EndOfMessage()))
 
     async def _write(self, data: bytes) -> None:
@@ -196,4 +201,5 @@ async def _parts(content: bytes | AsyncIterator[bytes]) -> AsyncIterator[bytes]:
             yield content[position : position + PART_BYTES]
     else:
         async for part in content:
-            yield part
+            for position in range(0, len(part) or 1, PART_BYTES):
+                yield part[position : position + PART_BYTES]

@@ -128,14 +128,14 @@ async def _change_topic(
             _warn_of_settings(visitor, name, warn)
             return address("topics", name) + "#settings"
         case "messages":
-            partition, offset = await send_message(visitor, topic, form, warn)
+            partition, offset = await send_message(visitor, topic, form, pages.line_sender, warn)
             return address("topics", name, partition=partition, offset=offset, count=1) + "#messages"
         case "lines":
             encoders = await line_encoders(visitor, topic.name, form)
             await pages.line_sender.send(visitor, topic, form, encoders, warn)
             return address("topics", name) + "#messages"
         case "copies":
-            to, partition, offset = await copy_message(visitor, topic, form)
+            to, partition, offset = await copy_message(visitor, topic, form, pages.line_sender)
             return address("topics", to, partition=partition, offset=offset, count=1) + "#messages"
         case "duplicate":
             return address("topics", await pages.duplicates.begin(visitor, topic, form))

@@ -268,47 +268,71 @@ if (findLive()) {
 const follow = document.getElementById("follow");
 if (follow) {
   const SHOWN_MAX = 500;
+  const SETTLE_MS = 2000;
   const list = document.getElementById("list");
   const summary = document.getElementById("summary");
   const text = follow.textContent;
-  let events, reached;
-  const stop = () => {
+  const cut = note("note", "gap", `Only the newest ${SHOWN_MAX} rows stay in this list.`);
+  const address = plain(follow.dataset.events);
+  let events;
+  const stop = (status) => {
     events.close();
     events = undefined;
     follow.textContent = text;
     follow.removeAttribute("aria-pressed");
+    summary.textContent = status;
+  };
+  // Rows of open transactions are loaded again, beginning with the oldest one of each partition.
+  const settle = async (current) => {
+    const undecided = new Map();
+    for (const row of list.querySelectorAll("[data-undecided]")) {
+      const [partition, offset] = row.dataset.place.split(":").map(Number);
+      undecided.set(partition, [...(undecided.get(partition) ?? []), { row, offset }]);
+    }
+    for (const [partition, rows] of undecided) {
+      rows.sort((one, other) => one.offset - other.offset);
+      const { row: oldest, offset } = rows[0];
+      const target = plain(follow.dataset.page);
+      const wanted = { partition, offset, count: rows.at(-1).offset - offset + 2 };
+      for (const [name, value] of Object.entries(wanted)) target.searchParams.set(name, value);
+      const page = await load(target).catch(() => undefined);
+      for (const { row } of rows) {
+        const found = page?.querySelector(`[data-place="${row.dataset.place}"]`);
+        if (found && !("undecided" in found.dataset)) row.replaceWith(Object.assign(found, { open: row.open }));
+        else if (!found && row === oldest && page?.getElementById("list") && !page.querySelector("#messages .problem")) {
+          delete row.dataset.undecided;
+          for (const state of row.querySelectorAll(".state")) state.textContent = "deleted, outcome unknown";
+        }
+      }
+    }
+    if (events === current) setTimeout(settle, SETTLE_MS, current);
   };
   const start = () => {
-    const address = plain(follow.dataset.events);
-    if (reached) address.searchParams.set("since", reached);
     events = new EventSource(address);
     follow.textContent = "Stop following";
     follow.setAttribute("aria-pressed", "true");
     events.onmessage = (event) => {
-      const { html, skipped } = JSON.parse(event.data);
-      reached = event.lastEventId;
-      list.querySelector(":scope > .empty")?.remove();
+      const { html, status } = JSON.parse(event.data);
+      address.searchParams.set("bookmark", event.lastEventId);
+      if (html) list.querySelector(":scope > .empty")?.remove();
       list.insertAdjacentHTML("afterbegin", html);
       withLocalTimes(list);
-      while (list.children.length > SHOWN_MAX) list.lastElementChild.remove();
-      summary.textContent = skipped
-        ? `Following. ${skipped.toLocaleString("en")} messages were too many to show.`
-        : "Following.";
+      if (list.children.length > SHOWN_MAX) {
+        while (list.children.length > SHOWN_MAX) list.lastElementChild.remove();
+        list.append(cut);
+      }
+      if (summary.textContent !== status) summary.textContent = status;
     };
-    events.addEventListener("refused", (event) => {
-      stop();
-      summary.textContent = JSON.parse(event.data);
-    });
+    events.addEventListener("refused", (event) => stop(JSON.parse(event.data)));
     events.onerror = () => {
-      if (events.readyState === EventSource.CLOSED) {
-        stop();
-        summary.textContent = "The node has ended the connection.";
-      } else summary.textContent = "The node does not answer. Trying again.";
+      if (events.readyState === EventSource.CLOSED) stop("Not following: the node has refused the connection.");
+      else summary.textContent = "The node does not answer. Trying again.";
     };
     events.onopen = () => (summary.textContent = "Waiting for new messages.");
+    settle(events);
   };
   follow.hidden = false;
-  follow.addEventListener("click", () => (events ? stop() : start()));
+  follow.addEventListener("click", () => (events ? stop("Paused. Following continues where it stopped.") : start()));
 }
 
 // The field in the header shows what it finds as one types. The arrow keys choose a result.

@@ -8,9 +8,9 @@
 | /topics/NAME | messages, partitions and settings; `message_query` parses the parameters that choose messages |
 | /topics/NAME/groups | the consumer groups that read the topic |
 | /topics/NAME/send | the form for a new message, filled from the message at `partition` and `offset` if given |
-| /topics/NAME/download | the messages of a page as a file: `type` |
+| /topics/NAME/download | all messages, or those of a page, as a file: `type` |
 | /topics/NAME/deletion | preview of which messages would be deleted: `before`, `partition`, `time`, `offset` |
-| /topics/NAME/events | new messages as they arrive, as server-sent events |
+| /topics/NAME/events | new messages as they arrive, as server-sent events: `bookmark` |
 | /groups | consumer groups: `filter` |
 | /groups/NAME | members, and lag by partition |
 | /groups/NAME/queue | a share group as a queue: jobs that wait, are in work or failed |
@@ -36,7 +36,6 @@ GET requests change nothing. `actions.py` has the changes, which are POST reques
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import json
 import re
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -52,10 +51,10 @@ from millstream.broker.extensions.console.confirmation import Unconfirmed, requi
 from millstream.broker.extensions.console.gateway.gateway import Gateway
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.known_fields import NAME_LENGTH_MAX, FormRules, form_rules, parameter_warnings
-from millstream.broker.extensions.console.messages.downloads import FILES
+from millstream.broker.extensions.console.messages.downloads import Download
 from millstream.broker.extensions.console.messages.tail import follow
 from millstream.broker.extensions.console.pages import Found, Pages
-from millstream.broker.extensions.console.parameters import message_query
+from millstream.broker.extensions.console.parameters import bookmark_of, message_query
 from millstream.broker.extensions.console.rendering.html import Html, address
 from millstream.broker.extensions.console.rendering.layout import (
     as_sentence,
@@ -124,8 +123,7 @@ class Console:
             parameters = _parameters(request)
             warnings = list(parameter_warnings(path, parameters))
             if path[0] == "topics" and path[2:] == ["download"]:
-                async with self._pages.downloads:
-                    return await self._download(self._pages.topic_image(path[1], visitor), request, visitor, warnings)
+                return await self._download(self._pages.topic_image(path[1], visitor), request, visitor, warnings)
             found = await self._pages.find(path, parameters, visitor, request.has_client_left)
             if wants_json and found.refusal is not None:
                 raise found.refusal
@@ -141,43 +139,29 @@ class Console:
     async def _download(
         self, topic: TopicImage, request: HttpRequest, visitor: Visitor, warnings: list[str]
     ) -> HttpResponse:
-        visitor.require(READ_TOPIC, topic.name)
-        parameters = _parameters(request)
-        kind = parameters.get("type", "json")
-        if kind not in FILES:
-            raise HttpError(HTTPStatus.BAD_REQUEST, f"type must be one of {', '.join(FILES)}")
-        query = dataclasses.replace(message_query(parameters), is_download=True)
-        messages = await self._pages.read(topic, query, request.has_client_left, visitor)
-        if messages.unread_partitions:
-            # Refuse the download, because nobody would notice that the file is incomplete.
-            reason = f"messages would be missing in the file. {' '.join(messages.notes)} Choose another partition"
-            raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason)
-        write, media_type, ending = FILES[kind]
-        if messages.is_partial:
-            ending = f"partial.{ending}"
-        headers = {**HEADERS, "Content-Disposition": f'attachment; filename="{topic.name}.{ending}"'}
-        if warnings:
+        file = Download(visitor, topic, _parameters(request), request.has_client_left)
+        content = await file.begin(
+            self._pages.downloads, lambda query: self._pages.read(topic, query, request.has_client_left, visitor)
+        )
+        headers = {**HEADERS, "Content-Disposition": f'attachment; filename="{file.name}"'}
+        if warnings := warnings + file.warnings:
             # JSON escapes line breaks, and all other characters that a header must not contain.
             headers["Millstream-Warnings"] = json.dumps(warnings)
-        return HttpResponse(await asyncio.to_thread(write, topic.name, messages.messages), media_type, headers=headers)
+        return HttpResponse(content, file.media_type, headers=headers)
 
     def _follow(self, name: str, request: HttpRequest, visitor: Visitor) -> HttpResponse:
-        topic = self._pages.topic_image(name, visitor)
+        self._pages.topic_image(name, visitor)
         visitor.require(READ_TOPIC, name)
         if self._followers >= FOLLOWERS_MAX:
             raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, f"{FOLLOWERS_MAX} browsers already follow topics")
-        # A browser that reconnects sends the id of its last event. That id has the offsets from which to continue.
-        reached = request.headers.get("last-event-id")
-        query = message_query({**_parameters(request), **({"since": reached} if reached else {})})
+        parameters = _parameters(request)
+        query = message_query(parameters)
+        # A browser that reconnects sends the id of its last event.
+        bookmark = bookmark_of(request.headers.get("last-event-id") or parameters.get("bookmark", ""))
 
         async def find_topic() -> TopicImage | None:
-            """The followed topic, as it is now.
-
-            None if the topic or the user was deleted, or if the visitor may not read it any more."""
-            try:
-                return (await self._gateway.log_in(request)).view.topic_with_id(topic.topic_id, READ_TOPIC)
-            except HttpError:
-                return None
+            """Raises HttpError if the user was deleted, or may not read the topic any more."""
+            return (await self._gateway.log_in(request)).view.topic(name, READ_TOPIC)
 
         def bytes_max() -> int:
             return self._gateway.memory.share(FOLLOWED_BYTES_MAX, 1 / 4) // self._followers
@@ -186,7 +170,7 @@ class Console:
             self._followers += 1
             try:
                 async for event in follow(
-                    find_topic, query, visitor.connect, request.has_client_left, visitor.schemas, bytes_max
+                    find_topic, query, bookmark, visitor.connect, request.has_client_left, visitor.schemas, bytes_max
                 ):
                     yield event
             finally:

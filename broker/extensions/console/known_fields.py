@@ -84,7 +84,7 @@ _FORMATS = ("format", "key_format", "value_format")
 _ACL = ("principal", "host", "permission", "operation", "resource", "pattern", "name")
 _MESSAGES = (
     "partition", "offset", "time", "since", "before", "count", "as", "find", "find_in", "committed",
-    "key_type", "value_type", "fields",
+    "key", "key_type", "value_type", "fields",
 )  # fmt: skip
 _CHECK_BOXES = ("is_null", "keeps_empty_key", "as_written", "messages", "keep_number", "internal", "committed")
 
@@ -94,17 +94,17 @@ FORMS = {
     "topics/*/settings": FormRules(ALTER_TOPIC_SETTINGS, ("name", "value"), api=ApiKey.INCREMENTAL_ALTER_CONFIGS),
     "topics/*/messages": FormRules(
         WRITE_TOPIC,
-        ("key", "value", "headers", "partition", *_FORMATS, "is_null", "keeps_empty_key"),
+        ("key", "value", "headers", "partition", "partitioner", *_FORMATS, "is_null", "keeps_empty_key"),
         {"key": MESSAGE_BYTES_MAX, "value": MESSAGE_BYTES_MAX, "headers": LIST_MAX},
         api=ApiKey.PRODUCE,
     ),
     "topics/*/lines": FormRules(
         WRITE_TOPIC,
-        ("lines", "file_name", "key_separator", *_FORMATS, "as_written"),
+        ("lines", "file_name", "key_separator", "partitioner", *_FORMATS, "as_written"),
         {"lines": MESSAGE_BYTES_MAX},
         api=ApiKey.PRODUCE,
     ),
-    "topics/*/copies": FormRules(READ_TOPIC, ("partition", "offset", "to"), api=ApiKey.FETCH),
+    "topics/*/copies": FormRules(READ_TOPIC, ("partition", "offset", "to", "partitioner"), api=ApiKey.FETCH),
     "topics/*/duplicate": FormRules(DESCRIBE_TOPIC_SETTINGS, ("to", "messages")),
     "topics/*/stop-copying": FormRules(WRITE_TOPIC, ()),
     "topics/*/deletion": FormRules(

@@ -129,7 +129,7 @@ class Pages:
         reading_bytes = max(BYTES_MAX, gateway.memory.share(READERS_MAX * SEARCH_BYTES_MAX, 1 / 2))
         readers = min(READERS_MAX, reading_bytes // BYTES_MAX)
         self._readers, self._found_bytes_max = asyncio.Semaphore(readers), reading_bytes // readers
-        # A download also needs memory while its file is built.
+        # A download holds the records of one fetch response until its client has read them.
         self.downloads = asyncio.Semaphore(readers)
         self._last: _Overview | None = None
         # The function for each first part of the path. It returns None if there is no such page.

@@ -6,17 +6,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from http import HTTPStatus
 from typing import TypeVar
 
 from millstream.broker.amounts import relative_time_ms
 from millstream.broker.client.number_types import NumberType
+from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.extensions.console.cluster.cluster_views import SORT_KEYS, TopicQuery
 from millstream.broker.extensions.console.messages.chosen_fields import FIELDS_MAX
 from millstream.broker.extensions.console.messages.condition import Condition, Place
 from millstream.broker.extensions.console.messages.contents import CHOICES, Format
 from millstream.broker.extensions.console.messages.messages import MESSAGES_MAX, MessageQuery
-from millstream.broker.extensions.console.messages.positions import parse_positions
+from millstream.broker.extensions.console.messages.positions import Bookmark, parse_positions
 from millstream.broker.extensions.schemas.values.exact_key import ExactKey
 from millstream.broker.network.http import HttpError
 from millstream.broker.times import check_milliseconds, iso_milliseconds
@@ -44,6 +46,7 @@ def topic_query(parameters: Parameters) -> TopicQuery:
 
 def message_query(parameters: Parameters) -> MessageQuery:
     key_type, value_type = _number_type(parameters, "key_type"), _number_type(parameters, "value_type")
+    shown_as = Format(_one_of(parameters, "as", list(CHOICES)))
     return MessageQuery(
         partition=whole_number(parameters, "partition"),
         offset=whole_number(parameters, "offset"),
@@ -51,8 +54,8 @@ def message_query(parameters: Parameters) -> MessageQuery:
         since=_positions(parameters, "since"),
         before=_positions(parameters, "before"),
         count=min(max(whole_number(parameters, "count") or 25, 1), MESSAGES_MAX),
-        format=Format(_one_of(parameters, "as", list(CHOICES))),
-        condition=_condition(parameters, key_type, value_type),
+        format=shown_as,
+        condition=_condition(parameters, key_type, value_type, shown_as),
         is_committed_only=is_true(parameters, "committed"),
         key_type=key_type,
         value_type=value_type,
@@ -60,19 +63,41 @@ def message_query(parameters: Parameters) -> MessageQuery:
     )
 
 
-def _condition(parameters: Parameters, key_type: NumberType | None, value_type: NumberType | None) -> Condition | None:
-    text, place = parameters.get("find"), Place(_one_of(parameters, "find_in", list(Place)))
-    if not text:
-        return None
+def download_query(parameters: Parameters) -> MessageQuery:
+    """An import would commit aborted messages, so a download only has them if `committed` is turned off."""
+    is_committed_only = is_checked(parameters, "committed") or not parameters.get("committed")
+    return replace(message_query(parameters), is_download=True, is_committed_only=is_committed_only)
+
+
+def bookmark_of(text: str) -> Bookmark | None:
     try:
-        key = ExactKey(text, key_type) if place is Place.EXACT_KEY else None
+        return Bookmark.parse(text) if text else None
+    except ValueError:
+        raise HttpError(HTTPStatus.BAD_REQUEST, "bookmark must be the id of an event") from None
+
+
+def _condition(
+    parameters: Parameters, key_type: NumberType | None, value_type: NumberType | None, shown_as: Format
+) -> Condition | None:
+    text, key_text = parameters.get("find", ""), parameters.get("key", "")
+    place = _one_of(parameters, "find_in", [*Place, "exact_key"])
+    if place == "exact_key":
+        if text and key_text:
+            raise HttpError(HTTPStatus.BAD_REQUEST, "use either key or find_in=exact_key")
+        text, key_text, place = "", key_text or text, Place.ANYWHERE
+    try:
+        key = ExactKey(key_text, key_type) if key_text else None
     except ValueError as error:
         raise HttpError(HTTPStatus.BAD_REQUEST, f"the key to find {error}") from None
-    return Condition(text, place, key, key_type, value_type)
+    return Condition(text, Place(place), key, key_text, key_type, value_type, shown_as) if text or key else None
 
 
 def _number_type(parameters: Parameters, name: str) -> NumberType | None:
     return NumberType(_one_of(parameters, name, list(NumberType))) if parameters.get(name) else None
+
+
+def chosen_partitioner(parameters: Parameters) -> Partitioner | None:
+    return Partitioner(_one_of(parameters, "partitioner", list(Partitioner))) if parameters.get("partitioner") else None
 
 
 def _field_paths(parameters: Parameters) -> tuple[str, ...]:

@@ -35,6 +35,7 @@ async def serving(answer: Callable[[HttpRequest], Awaitable[HttpResponse]] = ech
 def test_long_response_is_sent_in_chunks() -> None:
     async def parts() -> AsyncIterator[bytes]:
         yield b"first"
+        yield b""
         yield b"second"
 
     async def answer(request: HttpRequest) -> HttpResponse:

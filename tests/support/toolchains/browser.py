@@ -1,4 +1,4 @@
-"""Does the tasks of tests/toolchains/node/console_tasks.js in a browser."""
+"""Does the tasks of tests/toolchains/node/console_tasks.js in a browser, or the single steps of a test."""
 
 from __future__ import annotations
 
@@ -27,3 +27,50 @@ def do_tasks(url: str, *tasks: str, **settings: object) -> None:
     script = node_packages() / "console_tasks.js"
     command = ["node", str(script), json.dumps({"browser": program, "url": url, **settings}), *tasks]
     assert subprocess.run(command, check=False).returncode == 0
+
+
+class Tab:
+    """A tab of a browser. Each step waits for its elements, and fails if the page's script has failed."""
+
+    def __init__(self):
+        command = ["node", str(node_packages() / "browser_tab.js"), browser()]
+        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+
+    def close(self):
+        self._process.communicate()
+
+    def run(self, expression, *values):
+        """Evaluate JavaScript with Playwright's `page`. Each %s stands for one of `values`."""
+        print(json.dumps(expression % tuple(map(json.dumps, values))), file=self._process.stdin, flush=True)
+        answer = json.loads(self._process.stdout.readline())
+        assert not answer["errors"], "\n".join(answer["errors"])
+        return answer.get("result")
+
+    def open(self, url):
+        self.run("page.goto(%s).then(() => {})", url)
+
+    def click(self, text):
+        self.run("page.getByText(%s, { exact: true }).first().click()", text)
+
+    def go(self, text):
+        """Click, and wait for the next page."""
+        clicked = "page.getByText(%s, { exact: true }).first().click()"
+        self.run(f"Promise.all([page.waitForEvent('load'), {clicked}]).then(() => {{}})", text)
+
+    def fill(self, selector, text):
+        self.run("page.locator(%s).fill(%s)", selector, text)
+
+    def choose(self, selector, value):
+        self.run("page.locator(%s).selectOption(%s)", selector, value)
+
+    def see(self, text, within="main"):
+        self.run("page.locator(%s).getByText(%s).first().waitFor()", within, text)
+
+    def texts(self, selector):
+        return self.run("page.locator(%s).allTextContents()", selector)
+
+    def download(self, text):
+        """Click a link, and return the path of its file. It is None if the browser says that the download failed."""
+        clicked = "page.getByText(%s, { exact: true }).first().click()"
+        saved = "async ([file]) => ((await file.failure()) ? null : file.path())"
+        return self.run(f"Promise.all([page.waitForEvent('download'), {clicked}]).then({saved})", text)

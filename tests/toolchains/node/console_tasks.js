@@ -199,9 +199,7 @@ const tasks = {
   },
   async "find one key, and see chosen fields"() {
     await open("orders");
-    await chooseOptions({ "Fields in the list": "customer.id, total" });
-    await page.getByPlaceholder("Search messages").fill("7");
-    await page.getByLabel("Where to search").selectOption("exact_key");
+    await chooseOptions({ "Exact key": "7", "Fields in the list": "customer.id, total" });
     await press(page, "Show");
     await page.waitForURL("**fields=customer.id*");
     assert.deepEqual([...new Set(await page.locator("[data-name='customer.id']").allTextContents())], ["7"]);

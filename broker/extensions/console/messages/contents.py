@@ -36,6 +36,8 @@ class Format(StrEnum):
 
 # The formats in which a user can ask to see keys and values.
 CHOICES = (Format.AUTO, Format.JSON, Format.TEXT, Format.HEX)
+# The choices with which schemas are used.
+DECODING = (Format.AUTO, Format.JSON)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +71,7 @@ def read_side(
             return Content(Format.NUMBER, number, len(data))
         return replace(read_side(record, side, wanted, characters_max, schemas), note=number_type.mismatch(side))
     named = framed(data, record.headers, side)
-    if data is None or named is None or wanted not in (Format.AUTO, Format.JSON):
+    if data is None or named is None or wanted not in DECODING:
         return read_content(data, wanted, characters_max)
     schema, reading, note = decode(named, side, schemas)
     if schema is None or reading is None:

@@ -1,71 +1,257 @@
-"""The messages of a page as a file: JSON lines, or CSV for a spreadsheet.
+"""Messages as a file: JSON lines, or CSV for a spreadsheet. It is sent while the topic is read.
 
-The JSON lines are those of `millstream consume --json`, so `millstream produce` and the console can import them.
-Cells of CSV are guarded against formulas. JSON lines have the unchanged text.
+A file has the partitions one after the other, each in the order of its offsets, so an import keeps the last value of
+each key. It ends where the topic ended at the request.
+
+The JSON lines are those of `millstream consume --json`, with what an import needs to write the same bytes to the same
+partitions. Cells of CSV are guarded against formulas.
+
+A download that fails ends without the last chunk of HTTP, which browsers and curl report. A saved file shows it too:
+until the end, each part stops within a line, and a known reason is the last line.
 """
 
 from __future__ import annotations
 
+import asyncio
 import csv
 import io
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Mapping
+from contextlib import aclosing, closing
+from functools import partial
+from http import HTTPStatus
+from typing import NamedTuple
 
 from millstream.broker.client.record_objects import Decoded, record_line
 from millstream.broker.client.spreadsheets import harmless
-from millstream.broker.extensions.console.messages.contents import Content, Format
-from millstream.broker.extensions.console.messages.messages import CompleteMessage, Message
+from millstream.broker.event_loop.background import in_interruptible_worker
+from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.extensions.console.messages.contents import DECODING, Content, Format, read_content, read_side
+from millstream.broker.extensions.console.messages.found_records import FoundRecord, Search
+from millstream.broker.extensions.console.messages.messages import MESSAGES_MAX, MessageQuery, Messages
+from millstream.broker.extensions.console.messages.topic_client import TopicClient
+from millstream.broker.extensions.console.messages.topic_reader import TopicReader
+from millstream.broker.extensions.console.parameters import Parameters, download_query, whole_number
+from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.extensions.console.rendering.times import time_text
+from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
+from millstream.broker.extensions.schemas.values.framing import Side, data_of, framed, schema_names
 from millstream.broker.extensions.schemas.values.record_lines import CSV_COLUMNS
+from millstream.broker.metadata import TopicImage
+from millstream.broker.network.http import HttpError
+from millstream.broker.security import READ_TOPIC
 from millstream.broker.text import plain_text
+from millstream.protocol.errors import KafkaError
+from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
+from millstream.protocol.records import Record
 
+PART_CHARACTERS = 256 * 1024
+# The end of each part waits for the next part. These bytes close the last line, in JSON and in CSV.
+HELD_BYTES = 3
+# How long a download waits for another one to end, and for the transactions that were open at its request.
+SLOT_WAIT_S = 10.0
+TRANSACTION_WAIT_S, TRANSACTION_POLL_S = 2.0, 0.1
+# How often a leader is asked for offsets before the download is refused.
+OFFSET_ATTEMPTS_MAX = 4
 # Excel reads a CSV file as UTF-8 only if it begins with this mark.
 BYTE_ORDER_MARK = "\ufeff"
 _LINE_BREAK = re.compile(r"[\r\n][ \t\r\n]*")
 _DOCUMENTS = (Format.JSON, Format.AVRO, Format.PROTOBUF)
 
+ReadPage = Callable[[MessageQuery], Awaitable[Messages]]
 
-def json_lines(topic: str, messages: Sequence[Message]) -> bytes:
-    """The messages as JSON lines. They are in offset order, so that an import keeps the last value of each key."""
-    ordered = sorted(messages, key=lambda each: (each.partition, each.offset))
+
+class Download:
+    """One file. `begin` sets `name`, and adds to `warnings`."""
+
+    def __init__(
+        self, visitor: Visitor, topic: TopicImage, parameters: Parameters, has_client_left: Callable[[], bool]
+    ) -> None:
+        """Raises HttpError."""
+        visitor.require(READ_TOPIC, topic.name)
+        if (kind := parameters.get("type", "json")) not in _FILES:
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"type must be one of {', '.join(_FILES)}")
+        self._file = _FILES[kind]
+        self._topic, self._parameters, self._has_client_left = topic, parameters, has_client_left
+        self._query = query = download_query(parameters)
+        self._partitions = [each.partition for each in topic.partitions if query.partition in (None, each.partition)]
+        if not self._partitions:
+            raise HttpError(HTTPStatus.NOT_FOUND, f"topic {topic.name} has no partition {query.partition}")
+        self._reader = TopicReader(visitor, topic, query.isolation)
+        self._search = Search(topic.name, query.selection, visitor.schemas)
+        self.media_type = self._file.media_type
+        self.name = f"{topic.name}.{self._file.ending}"
+        self.warnings: list[str] = []
+
+    async def begin(self, slots: asyncio.Semaphore, read_page: ReadPage) -> AsyncGenerator[bytes]:
+        """Returns the content. Raises HttpError if its first part cannot be read."""
+        content = self._content(slots, read_page)
+        await anext(content)
+        return content
+
+    async def _content(self, slots: asyncio.Semaphore, read_page: ReadPage) -> AsyncGenerator[bytes]:
+        """The first item is empty, and only says that the download can begin."""
+        try:
+            await asyncio.wait_for(slots.acquire(), SLOT_WAIT_S)
+        except TimeoutError:
+            reason = "this node is busy with other downloads. Try again later, or use millstream consume --json"
+            raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason) from None
+        held, has_begun = self._file.heading.encode(), False
+        try:
+            with closing(self._reader):
+                async with aclosing(self._parts(await self._ranges(read_page))) as parts:
+                    async for part in parts:
+                        if not has_begun:
+                            has_begun = True
+                            yield b""
+                        data = held + part
+                        held = data[-HELD_BYTES:]
+                        yield data[:-HELD_BYTES]
+            yield held
+        except (HttpError, KafkaError) as error:
+            failure = error if isinstance(error, HttpError) else HttpError(HTTPStatus.BAD_REQUEST, error.message)
+            if not has_begun:
+                raise failure from None
+            yield held + f"This download is incomplete. {as_sentence(str(failure))}\n".encode("utf-8", "replace")
+            raise ConnectionAbortedError from None
+        finally:
+            slots.release()
+
+    async def _ranges(self, read_page: ReadPage) -> Mapping[int, range]:
+        """The offsets to read, by partition."""
+        query, given = self._query, self._parameters
+        if query.condition is not None:
+            self.warnings += await asyncio.to_thread(query.condition.check)
+        if query.time_ms is not None and query.offset is not None:
+            self.warnings.append("The offset is not used, because there is also a time.")
+        offsets = partial(self._reader.offsets, self._partitions, attempts_max=OFFSET_ATTEMPTS_MAX)
+        if query.is_committed_only and not given.get("committed"):
+            await self._wait_for_transactions()
+        if query.before or query.since or given.get("count"):
+            return self._ranges_of(await read_page(query))
+        ends = await offsets(LATEST)
+        firsts = await offsets(EARLIEST if query.time_ms is None else query.time_ms)
+        least = (query.offset or 0) if query.time_ms is None else 0
+        # ListOffsets answers -1 if all messages are older than the time.
+        return {each: range(max(firsts[each], least), ends[each]) for each in self._partitions if firsts[each] >= 0}
+
+    async def _wait_for_transactions(self) -> None:
+        """An open transaction hides all later messages of its partition. If it stays open, the file is partial."""
+
+        async def high_watermarks(client: TopicClient) -> dict[int, int] | None:
+            found = await client.offsets(self._partitions, LATEST)
+            return None if client.notes else found
+
+        hidden = await self._reader.retry(high_watermarks, OFFSET_ATTEMPTS_MAX)
+        for _ in range(round(TRANSACTION_WAIT_S / TRANSACTION_POLL_S)):
+            stable = await self._reader.offsets(list(hidden), LATEST, OFFSET_ATTEMPTS_MAX)
+            if not (hidden := {each: end for each, end in hidden.items() if stable[each] < end}):
+                return
+            await asyncio.sleep(TRANSACTION_POLL_S)
+        self._mark_partial(f"An open transaction hides the newest messages of partition {min(hidden)}.")
+
+    def _ranges_of(self, page: Messages) -> Mapping[int, range]:
+        if page.unread_partitions:
+            reason = f"messages would be missing in the file. {' '.join(page.notes)} Choose another partition"
+            raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason)
+        if len(page.messages) == MESSAGES_MAX < (whole_number(self._parameters, "count") or 0):
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"count can be up to {MESSAGES_MAX}. Leave it out for all messages")
+        if page.is_partial:
+            self._mark_partial("The page has reached a limit. Leave out count, before and since for all messages.")
+        ranges: dict[int, range] = {}
+        for partition, offset in sorted((each.partition, each.offset) for each in page.messages):
+            ranges[partition] = range(ranges[partition].start if partition in ranges else offset, offset + 1)
+        return ranges
+
+    def _mark_partial(self, reason: str) -> None:
+        self.name = f"{self._topic.name}.partial.{self._file.ending}"
+        self.warnings.append(reason)
+
+    async def _parts(self, ranges: Mapping[int, range]) -> AsyncGenerator[bytes]:
+        """Whole lines. There is at least one part, and an empty one for each response without a match."""
+        query = self._query
+        for partition, wanted in ranges.items():
+            offset = wanted.start
+            while offset < wanted.stop:
+                # Without a search, the next write shows whether the client has left.
+                if query.condition is not None and self._has_client_left():
+                    raise HttpError(HTTPStatus.BAD_REQUEST, "the client has closed the connection")
+                first, fetched = await self._reader.fetch(partition, offset, wanted.stop)
+                if wanted.start < offset < first:
+                    reason = f"messages of partition {partition} were deleted before they were read"
+                    raise HttpError(HTTPStatus.CONFLICT, reason)
+                part = await self._search.find(fetched, partition, first, wanted.stop)
+                if part.notes:
+                    raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, f"partition {partition}: {part.notes[0]}")
+                lines = self._file.lines(self._topic, part.found, query, await self._schemas_of(part.found))
+                while data := await in_interruptible_worker(_next_part, lines):
+                    yield data
+                yield b""
+                offset = part.next_offset
+        yield b""
+
+    async def _schemas_of(self, found: list[FoundRecord]) -> Schemas:
+        if self._query.format not in DECODING:
+            return {}
+        if not await self._search.load(await in_interruptible_worker(schema_names, (each.record for each in found))):
+            reason = 'the schema registry does not answer. For the bytes alone, choose "Hexadecimal" (as=hex)'
+            raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason)
+        return self._search.schemas
+
+
+def _next_part(lines: Iterator[str]) -> bytes:
+    part = io.StringIO(newline="")
+    while part.tell() < PART_CHARACTERS and (line := next(lines, "")):
+        part.write(line)
     # If a header name is not UTF-8, its invalid bytes are surrogates here, which UTF-8 cannot encode.
     # "backslashreplace" writes them as an escape like \udc80, which is valid JSON.
-    return "".join([_json_line(topic, each) for each in ordered]).encode("utf-8", "backslashreplace")
+    return part.getvalue().encode("utf-8", "backslashreplace")
 
 
-def _json_line(topic: str, message: Message) -> str:
-    assert isinstance(message, CompleteMessage)
-    decoded = {
-        side: Decoded(content.schema, content.text)
-        for side, content in (("key", message.key), ("value", message.value))
-        if content.schema is not None and content.text is not None
-    }
-    return record_line(topic, message.partition, message.record, lambda _topic, _record, side: decoded.get(side)) + "\n"
+def _json_lines(topic: TopicImage, found: Iterable[FoundRecord], query: MessageQuery, known: Schemas) -> Iterator[str]:
+    def decoded(_topic: str, record: Record, side: Side) -> Decoded | None:
+        if not known or (query.key_type if side == "key" else query.value_type):
+            return None
+        data = data_of(record, side)
+        named = framed(data, record.headers, side)
+        schema, reading, _ = (None, None, None) if named is None else decode(named, side, known)
+        return None if schema is None or reading is None else Decoded(schema.id, reading.text, original=data)
+
+    more = {"partition_count": len(topic.partitions)} if len(topic.partitions) > 1 else {}
+    return (record_line(topic.name, each.partition, each.record, decoded, **more) + "\n" for each in found)
 
 
-def _one_line(document: str) -> str:
-    """JSON in one line. Strings in JSON have no line breaks, so all line breaks are only indentation."""
-    return _LINE_BREAK.sub(" ", document)
+def _csv_lines(topic: TopicImage, found: Iterable[FoundRecord], query: MessageQuery, known: Schemas) -> Iterator[str]:
+    for each in found:
+        record = each.record
+        key = read_side(record, "key", query.format, None, known, query.key_type)
+        value = read_side(record, "value", query.format, None, known, query.value_type)
+        texts = [(plain_text(name), read_content(data, Format.AUTO, None).text) for name, data in record.headers]
+        headers = harmless("\n".join([f"{name}: {text or ''}" for name, text in texts]))
+        yield _row([each.partition, record.offset, time_text(record.timestamp), _cell(key), _cell(value), headers])
 
 
-def spreadsheet(topic: str, messages: Sequence[Message]) -> bytes:
+def _row(cells: Iterable[object]) -> str:
     text = io.StringIO(newline="")
-    writer = csv.writer(text, quoting=csv.QUOTE_ALL)
-    writer.writerow(CSV_COLUMNS)
-    for each in messages:
-        headers = "\n".join([f"{plain_text(name)}: {content.text or ''}" for name, content in each.headers])
-        time = time_text(each.timestamp_ms)
-        writer.writerow([each.partition, each.offset, time, _cell(each.key), _cell(each.value), harmless(headers)])
-    return (BYTE_ORDER_MARK + text.getvalue()).encode("utf-8", "replace")
+    csv.writer(text, quoting=csv.QUOTE_ALL).writerow(cells)
+    return text.getvalue()
 
 
 def _cell(content: Content) -> str:
     text = content.text or ""
-    return harmless(_one_line(text) if content.format in _DOCUMENTS else text)
+    # Strings in JSON have no line breaks, so all line breaks are only indentation.
+    return harmless(_LINE_BREAK.sub(" ", text) if content.format in _DOCUMENTS else text)
 
 
-# By the value of the parameter `type`: the writer, the media type and the end of the file's name.
-FILES: dict[str, tuple[Callable[[str, Sequence[Message]], bytes], str, str]] = {
-    "json": (json_lines, "application/x-ndjson", "jsonl"),
-    "csv": (spreadsheet, "text/csv; charset=utf-8", "csv"),
+class _File(NamedTuple):
+    media_type: str
+    ending: str
+    heading: str
+    lines: Callable[[TopicImage, Iterable[FoundRecord], MessageQuery, Schemas], Iterator[str]]
+
+
+# By the value of the parameter `type`.
+_FILES = {
+    "json": _File("application/x-ndjson", "jsonl", "", _json_lines),
+    "csv": _File("text/csv; charset=utf-8", "csv", BYTE_ORDER_MARK + _row(CSV_COLUMNS), _csv_lines),
 }

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass, field
+from collections.abc import Sequence, Set
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from millstream.broker.client.consumer import AbortedRecords
+from millstream.broker.client.producer import size_of
+from millstream.broker.event_loop.background import in_interruptible_worker
 from millstream.broker.extensions.console.messages.condition import Condition, Selector
-from millstream.broker.extensions.schemas.values.decoding import Schemas
+from millstream.broker.extensions.schemas.values.decoding import SchemaCache, Schemas, UnansweredSchemas
 from millstream.broker.extensions.schemas.values.framing import SchemaUse, schema_names
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.fetch import AbortedTransaction
@@ -22,6 +24,11 @@ from millstream.protocol.records import (
 
 # Limit of the size of a batch after decompression.
 BATCH_BYTES_MAX = 16 * 1024 * 1024
+# A small response can unpack to gigabytes. So one search of it ends with the batch whose records exceed this memory.
+PART_BYTES_MAX = 4 * 1024 * 1024
+RECORD_OBJECT_BYTES = 200
+# How many missing schemas a search remembers. Data without schemas can seem to name any number of them.
+UNKNOWN_SCHEMAS_MAX = 10_000
 
 
 class Transaction(StrEnum):
@@ -70,8 +77,9 @@ class Selection:
 class Part:
     """The result of searching the batches of one fetch response.
 
-    `base_offset` is that of the first batch. `found` has the matching records. `notes` are about batches that cannot be
-    read. `size_bytes` counts what was received and unpacked. `schema_ids` are the schemas that the search needs."""
+    `base_offset` is that of the first batch. `found` has the matching records. `notes` say why some can be missing.
+    `size_bytes` counts what was received and unpacked. `schema_ids` are the schemas that the search needs. `examined`
+    counts records, and `markers` the ends of transactions, which also have offsets."""
 
     base_offset: int
     next_offset: int
@@ -80,8 +88,51 @@ class Part:
     notes: list[str] = field(default_factory=list)
     schema_ids: set[SchemaUse] = field(default_factory=set)
     examined: int = 0
+    markers: int = 0
     first_ms: int | None = None
     last_ms: int | None = None
+
+
+class Search:
+    """Finds the wanted records in the fetched batches of one topic. It loads the schemas that this needs."""
+
+    def __init__(self, topic: str, selection: Selection, cache: SchemaCache) -> None:
+        self._topic = topic
+        self._selection = selection
+        self._cache = cache
+        self._unknown: set[SchemaUse] = set()
+
+    @property
+    def schemas(self) -> Schemas:
+        return self._selection.schemas
+
+    @property
+    def has_undecoded_values(self) -> bool:
+        has_problem = any(each is not None and each.problem for each in self.schemas.values())
+        return has_problem or any(each.side == "value" for each in self._unknown)
+
+    async def find(self, fetched: Fetched, partition: int, first: int, end: int, count_max: int | None = None) -> Part:
+        """Like `find_records`."""
+        while True:
+            used = self._selection
+            part = await in_interruptible_worker(find_records, fetched, partition, first, end, used, count_max)
+            if not await self.load(part.schema_ids):
+                part.notes.append("the schema registry does not answer, so messages with a schema were not searched.")
+            elif self._selection is not used:
+                continue
+            return part
+
+    async def load(self, names: Set[SchemaUse]) -> bool:
+        """Add to `schemas` those that the registry has. Returns False if it does not answer."""
+        while missing := {name for name in names if name not in self.schemas and name not in self._unknown}:
+            loaded = await self._cache.load(self._topic, missing)
+            if isinstance(loaded, UnansweredSchemas):
+                return False
+            if not any(loaded.values()):
+                self._unknown = missing | (self._unknown if len(self._unknown) < UNKNOWN_SCHEMAS_MAX else set())
+                break
+            self._selection = replace(self._selection, schemas={**self.schemas, **loaded})
+        return True
 
 
 def find_records(
@@ -89,9 +140,9 @@ def find_records(
 ) -> Part:
     """Find the records with offsets from `first` to `end` that match `selection`.
 
-    Stops after the batch in which the number of found records reaches `count_max`.
+    Stops after the batch in which the number of found records reaches `count_max`, or at `PART_BYTES_MAX`.
 
-    Raises KafkaError if a regular expression is invalid or takes too long."""
+    Raises KafkaError if the condition is invalid, or if a regular expression takes too long."""
     data = fetched.data
     part = Part(end, first, len(data))
     select = None if selection.condition is None else selection.condition.selector(selection.schemas)
@@ -99,13 +150,16 @@ def find_records(
     position = 0
     while position + RECORD_BATCH_HEADER_SIZE <= len(data) and part.next_offset < end:
         header = read_batch_header(data, position)
-        if position + header.size_bytes > len(data) or (count_max is not None and len(part.found) >= count_max):
+        is_full = part.size_bytes - len(data) + part.examined * RECORD_OBJECT_BYTES > PART_BYTES_MAX
+        if is_full or position + header.size_bytes > len(data) or (count_max and len(part.found) >= count_max):
             break
         part.base_offset = min(part.base_offset, header.base_offset)
         transaction = Transaction.ABORTED if aborted.contain(data, position, header) else None
         if header.is_transactional and fetched.aborted is None:
             transaction = Transaction.OPEN
-        if not header.is_control:
+        if header.is_control:
+            part.markers += 1
+        else:
             try:
                 batch = read_records(data, position, header, decompressed_bytes_max=BATCH_BYTES_MAX)
             except KafkaError as error:
@@ -114,7 +168,7 @@ def find_records(
                 records = [record for record in batch if first <= record.offset < end]
                 _add(part, partition, records, transaction, selection, select)
                 if header.compression is not Compression.NONE:
-                    part.size_bytes += sum([len(record.value or b"") for record in batch])
+                    part.size_bytes += sum(map(size_of, batch))
         part.next_offset = max(first, header.next_offset)
         position += header.size_bytes
     if not position:

@@ -3,28 +3,32 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import marshal
 import shlex
 import zlib
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import closing, nullcontext, suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing
 from functools import partial
 from http import HTTPStatus
 from itertools import islice
-from typing import Any
+from typing import Any, NamedTuple
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.exact_json import read_exactly
 from millstream.broker.client.line_files import InvalidLine, LineChecks, numbered_lines_of
+from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
 from millstream.broker.client.producer import InvalidRecord, Producer
+from millstream.broker.client.retention import RetentionCheck
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.import_partitions import placed
+from millstream.broker.extensions.console.messages.message_section import partitioner_field
 from millstream.broker.extensions.console.own_thread import on_own_thread
-from millstream.broker.extensions.console.parameters import is_true
-from millstream.broker.extensions.console.rendering.html import Html, address, element
+from millstream.broker.extensions.console.parameters import chosen_partitioner, is_true
+from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import action, labelled, select, text_field
-from millstream.broker.extensions.schemas.values.framing import SIDES
+from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
+from millstream.broker.extensions.schemas.values.framing import SIDES, Framed, SchemaUse, framed
 from millstream.broker.extensions.schemas.values.record_lines import (
     Encoders,
     InputFormat,
@@ -40,7 +44,7 @@ from millstream.broker.text import marked_encoding
 from millstream.protocol.errors import KafkaError
 
 CLIENT_TIMEOUT_S = 10.0
-# How many requests may send lines at the same time. Each one occupies a thread until the brokers have answered.
+# How many requests may send lines or read keys at once. Each one occupies a thread until the brokers have answered.
 SENDERS_MAX = 2
 # The size limit of a file with lines. Form encoding can make the file four times as large, and the result must fit the
 # admin port's limit for a request body (`MESSAGE_BYTES_MAX`).
@@ -53,6 +57,8 @@ FORMATS = {
     InputFormat.VALUE: "A value",
     InputFormat.JSON: 'JSON: {"key": "7", "value": "paid"}',
 }
+AUTO = "auto"
+_FOR_VALUES = ", without the format if each line is only a value."
 _SCHEMA_ADVICE = {side: f'choose a schema in "{side.capitalize()} written as" ({side}_format)' for side in SIDES}
 
 Warn = Callable[[str], None]
@@ -81,20 +87,40 @@ Lines = _Packed
 Records = _Packed
 
 
+class _Source(NamedTuple):
+    """The topic of a download. `decoded` has one key or value of each schema, with the JSON that it stood for."""
+
+    topic: str
+    partition_count: int | None
+    decoded: dict[SchemaUse, tuple[Framed, object]]
+
+
 class LineSender:
-    """Sends lines as messages."""
+    """Sends lines as messages, and chooses the partition of a single message."""
 
     def __init__(self) -> None:
         self._senders = asyncio.Semaphore(SENDERS_MAX)
+
+    async def partition_for(
+        self, visitor: Visitor, topic: TopicImage, key: bytes | None, value: bytes | None, chosen: Partitioner | None
+    ) -> int:
+        """Raises HttpError if no partitioner is `chosen`, and the topic's keys speak against Java's."""
+        if key is None or len(topic.partitions) == 1:
+            return 0
+        if chosen is None:
+            async with self._senders:
+                with closing(visitor.blocking_client(CLIENT_TIMEOUT_S)) as client:
+                    await on_own_thread(lambda: _check_partitioner(client, topic.name, is_tombstone=value is None))
+        return (chosen or Partitioner.JAVA).partition_of(key, len(topic.partitions))
 
     async def send(
         self, visitor: Visitor, topic: TopicImage, form: Mapping[str, str], encoders: Encoders, warn: Warn
     ) -> None:
         """Send each line of a form as a message.
 
-        The fields are `lines`, `file_name`, `as_written`, `format` and `key_separator`. Raises HttpError.
+        The fields are `lines`, `file_name`, `as_written`, `format`, `key_separator` and `partitioner`.
 
-        If a line is wrong, nothing is sent. If the brokers refuse some messages, all others are sent."""
+        Raises HttpError. If a line is wrong, nothing is sent. If the brokers refuse some, all others are sent."""
         visitor.require(WRITE_TOPIC, topic.name)
         kind = next((each for each in InputFormat if each == (form.get("format") or InputFormat.VALUE)), None)
         if kind is None:
@@ -107,36 +133,31 @@ class LineSender:
             text = text.replace(b"\r\n", b"\n")  # browsers send line breaks as CR LF
         if len(text) > FILE_BYTES_MAX:
             reason = f"nothing was sent, because the lines have more than {FILE_BYTES_MAX:,} bytes"
-            raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"{reason}. Use {_command(topic.name)}")
+            raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"{reason}. Use {_command(topic.name)}{_FOR_VALUES}")
+        chosen = chosen_partitioner(form)
         async with self._senders:
             records, source = await on_own_thread(lambda: _records(text, form, encoders, len(topic.partitions), warn))
             if source is not None:
-                may_move = not form.get("format") and not _has_same_partitions(visitor, source, topic)
-                records = await on_own_thread(lambda: _placed(records, topic, warn, may_move=may_move))
+                known = await visitor.schemas.load(topic.name, source.decoded)
+                await on_own_thread(lambda: _check_schemas(source, known))
+                place = partial(
+                    placed,
+                    partition_count=len(topic.partitions),
+                    warn=warn,
+                    may_move=not form.get("format") and not _has_same_partitions(visitor, source.topic, topic),
+                    source_count=source.partition_count,
+                    chosen=chosen,
+                )
+                records = await on_own_thread(lambda: _placed(records, place))
             with closing(visitor.blocking_client(CLIENT_TIMEOUT_S)) as client:
-                await on_own_thread(lambda: self._send(client, topic, records, warn))
-
-    def _send(self, client: Client, topic: TopicImage, records: Records, warn: Warn) -> None:
-        written_count, refused = 0, {}
-        try:
-            producer = Producer(client, topic.name, warn=warn, collected_count_max=ITEMS_PER_PART)
-            try:
-                refused = _write(producer, records)
-            finally:
-                written_count = producer.written_count
-        except (ClientError, KafkaError) as error:
-            reason = f"only {written_count:,} of {len(records):,} messages were certainly sent: {error}"
-            raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason) from None
-        if refused:
-            line, reason = next(iter(refused.items()))
-            count = f"{len(refused):,} of {len(records):,} messages were refused, and all others were sent"
-            raise HttpError(HTTPStatus.BAD_REQUEST, f"{count}. Line {line}: {reason}")
+                await on_own_thread(lambda: _check_target(client, topic.name, records, chosen))
+                await on_own_thread(lambda: _send(client, topic.name, records, chosen or Partitioner.JAVA))
 
 
 def _records(
     text: bytes, form: Mapping[str, str], encoders: Encoders, partitions: int, warn: Warn
-) -> tuple[Records, str | None]:
-    """The messages. If they are imported as a download, also the name of the topic that they come from."""
+) -> tuple[Records, _Source | None]:
+    """The messages. If they are imported as a download, also the topic that they come from."""
     is_as_written, separator = is_true(form, "as_written"), form.get("key_separator") or None
     if text.isspace():
         lines = Lines()
@@ -144,27 +165,46 @@ def _records(
         lines = Lines(numbered_lines_of(text, "", None))
     else:
         lines = _checked_lines(text, form, encoders, warn)
-    parser = partial(
-        line_parser, key_separator=separator, tombstones=False, encoders=encoders, schema_advice=_SCHEMA_ADVICE
-    )
-    source = _source_of(lines)
-    if source is not None and not (form.get("format") or separator or is_as_written):
-        # A download that needs a schema, and got none, becomes values with a warning. Only the form sends an empty
-        # format, and its user can still choose the schema.
-        with nullcontext() if "format" in form else suppress(HttpError):
-            warnings: list[str] = []
-            records = _read(lines, parser(InputFormat.JSON, warn=warnings.append), PARTITIONS_MAX)
-            for each in [*warnings, "the lines are a download, so the messages have its keys, headers and times"]:
-                warn(each)
-            return records, source
     kind = InputFormat(form.get("format") or InputFormat.VALUE)
-    return _read(lines, parser(kind, warn=warn), partitions), source if kind is InputFormat.JSON else None
+    # The first line decides, so that a download with a cut or damaged line is refused.
+    is_download = bool(lines) and is_exported(next(iter(lines))[1])
+    if is_download and not (form.get("format") or separator or is_as_written):
+        kind, partitions = InputFormat.JSON, PARTITIONS_MAX
+        warn("the lines are a download, so the messages have its keys, headers and times")
+    is_download = is_download and kind is InputFormat.JSON
+    if is_download:
+        chosen = zip(SIDES, encoders, strict=True)
+        encoders = Encoders(*[None if form.get(f"{side}_format") == AUTO else each for side, each in chosen])
+    parse = line_parser(
+        kind, key_separator=separator, tombstones=False, encoders=encoders, warn=warn, schema_advice=_SCHEMA_ADVICE
+    )
+    records = _read(lines, parse, partitions)
+    return records, _source_of(dict(iter(lines)), records, encoders) if is_download else None
 
 
-def _source_of(lines: Lines) -> str | None:
-    if lines and all(is_exported(line) for _, line in lines):
-        return str(json.loads(next(iter(lines))[1].decode(errors="replace"))["topic"])
-    return None
+def _source_of(lines: Mapping[int, bytes], records: Records, encoders: Encoders) -> _Source:
+    def fields_of(line: bytes) -> dict[str, Any]:
+        return dict(read_exactly(line.decode("utf-8-sig", "replace")))
+
+    decoded: dict[SchemaUse, tuple[Framed, object]] = {}
+    for number, key, value, headers, *_ in records:
+        for side, data, encoder in zip(SIDES, (key, value), encoders, strict=True):
+            named = None if encoder else framed(data, headers, side)
+            if named and named.schema not in decoded and f"{side}_original" in (fields := fields_of(lines[number])):
+                decoded[named.schema] = named, fields.get(side)
+    first = fields_of(lines[min(lines)])
+    count = first.get("partition_count")
+    return _Source(str(first["topic"]), count if type(count) is int and count > 0 else None, decoded)
+
+
+def _check_schemas(source: _Source, known: Schemas) -> None:
+    """Raises HttpError if the download is from another registry, so that its bytes would mean something else here."""
+    for use, (named, meant) in source.decoded.items():
+        if known.get(use) is not None:
+            reading = decode(named, use.side, known).reading
+            if reading is None or read_exactly(reading.text) != meant:
+                reason = f"nothing was sent. The schema {use.name} of this registry is not that of the download"
+                raise HttpError(HTTPStatus.BAD_REQUEST, f"{reason}: {_SCHEMA_ADVICE[use.side]}")
 
 
 def _has_same_partitions(visitor: Visitor, name: str, target: TopicImage) -> bool:
@@ -173,13 +213,13 @@ def _has_same_partitions(visitor: Visitor, name: str, target: TopicImage) -> boo
     return source is not None and len(source.partitions) == len(target.partitions)
 
 
-def _placed(records: Records, topic: TopicImage, warn: Warn, *, may_move: bool) -> Records:
-    found = placed([InputRecord(*fields) for _, *fields in records], len(topic.partitions), warn, may_move=may_move)
+def _placed(records: Records, place: Callable[[Sequence[InputRecord]], Sequence[InputRecord]]) -> Records:
+    found = place([InputRecord(*fields) for _, *fields in records])
     return Records((number, *record) for (number, *_), record in zip(records, found, strict=True))
 
 
 def _checked_lines(text: bytes, form: Mapping[str, str], encoders: Encoders, warn: Warn) -> Lines:
-    """The records by the rules for files. What those refuse gets a warning, because this form has always taken it."""
+    """The records by the rules for files. Raises HttpError."""
     file = form.get("file_name") or "the text"
     checks = LineChecks(
         'choose "As written"',
@@ -191,8 +231,7 @@ def _checked_lines(text: bytes, form: Mapping[str, str], encoders: Encoders, war
     try:
         return Lines(each for each in numbered_lines_of(text, file, checks) if each[1])
     except InvalidLine as error:
-        warn(f"each line became a message, but check line {error.number}: {error}")
-        return Lines(each for each in numbered_lines_of(text, file, None) if each[1])
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {error.number}: {error}") from None
 
 
 def _read(lines: Lines, parse: LineParser, partitions: int) -> Records:
@@ -216,16 +255,50 @@ def _parsed(lines: Lines, parse: LineParser, partitions: int) -> Iterator[tuple[
         yield number, *record
 
 
-def _write(producer: Producer, records: Records) -> dict[int, str]:
-    """Produce the records. Returns the reason for each refused record, by its line number."""
-    return producer.write_all(
-        partial(producer.add, key, value, headers, partition=partition, timestamp=timestamp, number=number)
-        for number, key, value, headers, partition, timestamp in records
-    )
+def _check_target(client: Client, topic: str, records: Records, chosen: Partitioner | None) -> None:
+    """Raises HttpError if retention would delete a record at once, or if a key could go to a wrong partition."""
+    retention, are_tombstones = RetentionCheck(client, topic), set()
+    for number, key, value, _, partition, timestamp in records:
+        if timestamp is not None and (reason := retention.refusal(timestamp)):
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {number}: {reason}")
+        if key is not None and partition is None:
+            are_tombstones.add(value is None)
+    if are_tombstones and chosen is None:
+        _check_partitioner(client, topic, is_tombstone=any(are_tombstones))
+
+
+def _check_partitioner(client: Client, topic: str, *, is_tombstone: bool) -> None:
+    try:
+        reason = PartitionerCheck(client, topic).refusal(is_tombstone=is_tombstone)
+    except (HttpError, ClientError, KafkaError) as error:  # for example, the user may only write
+        reason = f"a tombstone could miss its key, because the keys cannot be read ({error})" if is_tombstone else ""
+    if reason:
+        advice = f'Choose the "Partitioner for keys" (partitioner={" or ".join(Partitioner)})'
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent: {reason}. {advice}")
+
+
+def _send(client: Client, topic: str, records: Records, partitioner: Partitioner) -> None:
+    written_count, refused = 0, {}
+    try:
+        producer = Producer(client, topic, partitioner=partitioner, collected_count_max=ITEMS_PER_PART)
+        try:
+            refused = producer.write_all(
+                partial(producer.add, key, value, headers, partition=partition, timestamp=timestamp, number=number)
+                for number, key, value, headers, partition, timestamp in records
+            )
+        finally:
+            written_count = producer.written_count
+    except (ClientError, KafkaError) as error:
+        reason = f"only {written_count:,} of {len(records):,} messages were certainly sent: {error}"
+        raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason) from None
+    if refused:
+        line, reason = next(iter(refused.items()))
+        count = f"{len(refused):,} of {len(records):,} messages were refused, and all others were sent"
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"{count}. Line {line}: {reason}")
 
 
 def _command(topic: str) -> str:
-    return f"millstream produce {shlex.quote(topic)} --file FILE"
+    return f"millstream produce {shlex.quote(topic)} --file FILE --format json"
 
 
 def lines_form(topic: str, key_format: Html, value_format: Html) -> Html:
@@ -233,18 +306,21 @@ def lines_form(topic: str, key_format: Html, value_format: Html) -> Html:
 
     The field for a file is hidden until the page's JavaScript shows it. That script copies the file into `lines`."""
     command = _command(topic)
+    advice = join("For more than 1 MB, use ", element("code", command), _FOR_VALUES)
     return action(
         "Send many messages at once",
         address("topics", topic, "lines"),
-        element(
-            "p", "Each line is one message. For more than 1 MB, use ", element("code", command), ".", class_="quiet"
-        ),
+        element("p", "Each line is one message. ", advice, class_="quiet"),
         labelled("Lines", element("textarea", name="lines", rows=10, required=True)),
         element(
             "label",
             element("span", "From a file"),
             element(
-                "input", type="file", data_fills="lines", data_max=FILE_BYTES_MAX, title=f"Use {command} for this file."
+                "input",
+                type="file",
+                data_fills="lines",
+                data_max=FILE_BYTES_MAX,
+                title=f"For this file, use {command}{_FOR_VALUES}",
             ),
             hidden=True,
         ),
@@ -259,5 +335,6 @@ def lines_form(topic: str, key_format: Html, value_format: Html) -> Html:
         ),
         key_format,
         value_format,
+        partitioner_field(),
         button="Send all",
     )

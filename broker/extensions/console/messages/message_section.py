@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from millstream.broker.client.number_types import NumberType
+from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.extensions.console.cluster.cluster_views import TopicDetails
 from millstream.broker.extensions.console.messages.condition import Place
 from millstream.broker.extensions.console.messages.contents import CHOICES, Content, Format
@@ -23,12 +24,13 @@ from millstream.broker.extensions.console.rendering.layout import (
     size,
     text_field,
 )
-from millstream.broker.extensions.console.rendering.times import time_element, time_field
+from millstream.broker.extensions.console.rendering.times import time_element, time_field, time_text
 from millstream.broker.text import count_text
 
 COLUMNS = ("Time", "Partition:offset", "Key")
 COUNTS = (10, 25, 50, 100, 200)
 PREVIEW_CHARACTERS = 400
+GAP_PARTITIONS_MAX = 10
 FORMAT_NAMES = {
     Format.AUTO: "Automatic",
     Format.JSON: "JSON",
@@ -41,7 +43,6 @@ FORMAT_NAMES = {
 NUMBER_CHOICES = (("", "No"), *((each.value, each.value) for each in NumberType))
 PLACE_NAMES = {
     Place.ANYWHERE: "Anywhere",
-    Place.EXACT_KEY: "Exact key",
     Place.KEY: "In the key",
     Place.VALUE: "In the value",
     Place.HEADERS: "In headers",
@@ -67,7 +68,7 @@ def messages_section(
     name = view.summary.name
     found = messages.messages
     rows = [message_row(name, message, query) for message in found]
-    steps = list(_steps(name, messages, query))
+    steps = list(_steps(name, messages, query, time))
     return element(
         "section",
         element(
@@ -83,7 +84,8 @@ def messages_section(
         element(
             "div",
             element("p", _summary(messages, query), class_="quiet", role="status", id="summary"),
-            _follow(name, query, messages.end) if messages.end and query.is_newest and not query.before else None,
+            _fixed_link(name, query) if time.strip().startswith("-") else None,
+            _follow(name, query, messages.bookmark) if messages.end and query.is_newest and not query.before else None,
             element("nav", *steps, aria_label="More messages", class_="steps") if steps else None,
             class_="above",
         ),
@@ -96,7 +98,7 @@ def messages_section(
         element("nav", *steps, aria_label="More messages, again", class_="steps below")
         if steps and len(found) > COUNTS[0]
         else None,
-        _downloads(name, messages, query) if found else None,
+        _downloads(name, messages, query) if found or messages.is_partial else None,
         _copying(name, found[0]) if can_change and found and query.count == 1 else None,
         id="messages",
     )
@@ -108,25 +110,66 @@ def _column_names(query: MessageQuery) -> Html:
     return element("div", *[element("span", name) for name in COLUMNS], last, class_="columns")
 
 
-def _follow(topic: str, query: MessageQuery, end: str) -> Html:
+def _fixed_link(topic: str, query: MessageQuery) -> Html:
+    """The address of this page with the time that a relative one, such as -5m, means now."""
+    assert query.time_ms is not None
+    time = f"{time_text(max(0, query.time_ms)).replace(' ', 'T')}Z"
+    position = {"before": positions_text(query.before), "since": positions_text(query.since)}
+    link = address("topics", topic, time=time, **position, **parameters(query))
+    return element("a", "Link with a fixed time", href=f"{link}#messages")
+
+
+def _follow(topic: str, query: MessageQuery, bookmark: str) -> Html:
     """The button "Follow new messages". The script shows it, and adds newly written messages to the list."""
-    events = address("topics", topic, "events", **parameters(query), since=end)
-    return element("button", "Follow new messages", type="button", id="follow", data_events=events, hidden=True)
+    return element(
+        "button",
+        "Follow new messages",
+        type="button",
+        id="follow",
+        data_events=address("topics", topic, "events", **parameters(query), bookmark=bookmark),
+        data_page=address("topics", topic, **parameters(query)),
+        hidden=True,
+    )
+
+
+def gap_mark(topic: str, reason: str, offsets: Mapping[int, range], query: MessageQuery | None) -> Html:
+    """The row that stands for missing messages. With a `query`, it has links to them."""
+    places: list[object] = []
+    for partition, missing in sorted(offsets.items())[:GAP_PARTITIONS_MAX]:
+        text = f"{partition}:{missing[0]}" + (f" to {partition}:{missing[-1]}" if len(missing) > 1 else "")
+        wanted = {} if query is None else {**parameters(query), "partition": partition, "offset": missing.start}
+        link = element("a", text, href=address("topics", topic, **wanted) + "#messages", target="_blank")
+        places += [", " if places else ": ", link if wanted else text]
+    if len(offsets) > GAP_PARTITIONS_MAX:
+        places.append(f", and {count_text(len(offsets) - GAP_PARTITIONS_MAX, 'more partition')}")
+    count = f" ({count_text(sum(map(len, offsets.values())), 'offset')})" if offsets else ""
+    return element("p", reason, *places, f"{count}.", class_="gap")
 
 
 def _downloads(topic: str, messages: Messages, query: MessageQuery) -> Html:
-    """The download links. They contain offsets, so the file has this page's messages even if new ones arrive."""
-    before = positions_text(query.before) or messages.end
-    position = (
-        {"before": before}
-        if query.is_newest
-        else {"offset": query.offset, "time": query.time_ms, "since": positions_text(query.since)}
+    """The download links. Those of the page contain offsets, so the file has its messages even if new ones arrive."""
+
+    def links(what: str, **position: object) -> Html:
+        given = {**parameters(query), "offset": query.offset, "time": query.time_ms, **position}
+        json, csv = [
+            element("a", text, href=address("topics", topic, "download", type=kind, **given), title=f"{text}: {what}")
+            for kind, text in (("json", "JSON lines"), ("csv", "CSV"))
+        ]
+        return join(what, " as ", json, " or ", csv)
+
+    everything = "all messages" if query.condition is None else "all results"
+    if query.partition is not None:
+        everything += f" of partition {query.partition}"
+    if query.time_ms is not None or query.offset is not None:
+        everything += f" from this {'offset' if query.time_ms is None else 'time'} on"
+    before = (positions_text(query.before) or messages.end) if query.is_newest else None
+    page = links("only this page", before=before, since=positions_text(query.since))
+    return element(
+        "p",
+        join("Download ", links(everything, count=None), ", or ", page, "."),
+        " Messages of aborted and open transactions are left out.",
+        class_="quiet",
     )
-    links = [
-        element("a", text, href=address("topics", topic, "download", type=kind, **position, **parameters(query)))
-        for kind, text in (("json", "JSON lines"), ("csv", "CSV"))
-    ]
-    return element("p", "Download these messages: ", links[0], " or ", links[1], class_="quiet")
 
 
 def _copying(topic: str, message: Message) -> Html:
@@ -144,16 +187,30 @@ def _copying(topic: str, message: Message) -> Html:
         element("input", type="hidden", name="partition", value=message.partition),
         element("input", type="hidden", name="offset", value=message.offset),
         labelled("To topic", text_field("to", value=topic, required=True)),
+        partitioner_field(),
         button="Send",
     )
 
 
+def partitioner_field() -> Html:
+    choices = [
+        ("", "Java's, if the topic's keys fit it"),
+        (Partitioner.JAVA, "Java (murmur2)"),
+        (Partitioner.LIBRDKAFKA, "librdkafka (CRC32)"),
+    ]
+    return labelled("Partitioner for keys", select("partitioner", choices, ""))
+
+
 def _why_empty(view: TopicDetails, messages: Messages, query: MessageQuery) -> str:
     # The record count may come from a follower that lags a little. So also check that no message was read.
-    if view.summary.records == 0 and not messages.examined:
+    if view.summary.records == 0 and not messages.examined and not messages.unread_partitions:
         return "This topic has no messages."
     if not messages.end:
         return "The messages were not read."
+    if messages.unread_partitions:
+        return "Nothing was found, but some messages could not be read."
+    if messages.is_partial:
+        return "Nothing was found so far. The search is not finished: continue it with the link above."
     if query.condition is None:
         return "There are no messages here."
     if query.exact_key is not None and query.key_type is None:
@@ -208,6 +265,7 @@ def _form(view: TopicDetails, query: MessageQuery, time: str) -> Html:
         element("details", element("summary", _options_text(query, time)), class_="more options"),
         element(
             "div",
+            labelled("Exact key", text_field("key", value="" if condition is None else condition.key_text)),
             labelled("Partition", partition_field(view.summary.partitions, "All", chosen)),
             labelled("From offset", number_field("offset", value=offset)),
             time_field("From time", time, query.time_ms),
@@ -235,6 +293,7 @@ def _form(view: TopicDetails, query: MessageQuery, time: str) -> Html:
 def _options_text(query: MessageQuery, time: str) -> str:
     """The title of the folded search options. It names those in effect, so that they are visible while folded."""
     chosen = {
+        "one key": query.exact_key is not None,
         f"partition {query.partition}": query.partition is not None,
         f"from offset {query.offset}": query.offset is not None,
         f"from {time}": bool(time),
@@ -248,11 +307,12 @@ def _options_text(query: MessageQuery, time: str) -> str:
     return f"Options: {names}" if names else "Options"
 
 
-def _steps(topic: str, messages: Messages, query: MessageQuery) -> Iterable[Html]:
-    """Links to the messages before and after those of this page."""
+def _steps(topic: str, messages: Messages, query: MessageQuery, time: str) -> Iterable[Html]:
+    """Links to the messages before and after those of this page. They keep where the form says to begin."""
 
     def link(text: str, **position: str) -> Html:
-        return element("a", text, href=address("topics", topic, **position, **parameters(query)) + "#messages")
+        target = address("topics", topic, **position, offset=query.offset, time=time, **parameters(query))
+        return element("a", text, href=f"{target}#messages")
 
     is_search = query.condition is not None
     if messages.older:
@@ -270,6 +330,7 @@ def parameters(query: MessageQuery) -> dict[str, object]:
         "count": query.count,
         "find": None if condition is None else condition.text,
         "find_in": None if condition is None else condition.place.value,
+        "key": None if condition is None else condition.key_text,
         "committed": "true" if query.is_committed_only else None,
     }
 
@@ -319,6 +380,9 @@ def message_row(topic: str, message: Message, query: MessageQuery) -> Html:
             class_="message",
         ),
         open=query.count == 1,
+        # With these two, the script finds a row again when its transaction has ended.
+        data_place=f"{message.partition}:{message.offset}:{message.timestamp_ms}",
+        data_undecided=message.transaction is Transaction.OPEN,
     )
 
 

@@ -13,9 +13,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from heapq import heapify, heappop, heappush
-from http import HTTPStatus
 from itertools import islice
 from math import inf
 
@@ -27,20 +25,19 @@ from millstream.broker.extensions.console.messages.found_records import (
     Fetched,
     FoundRecord,
     Part,
+    Search,
     Selection,
     Transaction,
     find_records,
 )
-from millstream.broker.extensions.console.messages.positions import Positions, positions_text
+from millstream.broker.extensions.console.messages.positions import Bookmark, Positions, positions_text
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.schemas.values.decoding import Reasons, SchemaCache, Schemas
 from millstream.broker.extensions.schemas.values.exact_key import ExactKey
-from millstream.broker.extensions.schemas.values.framing import SchemaUse, schema_names
+from millstream.broker.extensions.schemas.values.framing import schema_names
 from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.metadata import TopicImage
-from millstream.broker.network.http import HttpError
 from millstream.broker.partition import IsolationLevel
-from millstream.broker.text import size_text
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import Record
 
@@ -57,8 +54,6 @@ KEY_SEARCH_BYTES_MAX = 1024 * 1024 * 1024
 # on the next page. A page without a search is only useful if it is complete.
 SECONDS_MAX = 10.0
 SEARCH_SECONDS_MAX = 3.0
-# The limit of all keys and values in one download. Building the file needs several times as much memory.
-DOWNLOAD_BYTES_MAX = 16 * 1024 * 1024
 # How much of a value is shown: in a list of messages, and for a single message.
 CHARACTERS_IN_LIST = 4_000
 CHARACTERS_MAX = 1_000_000
@@ -73,7 +68,8 @@ class MessageQuery:
     """Which messages a page shows. `partition` is None for all partitions.
 
     By default the page goes backwards, newest first, from the end of the log or from the offsets in `before`. With
-    `offset`, `time_ms` or `since`, it goes forwards from that position, oldest first."""
+    `offset`, `time_ms` or `since`, it goes forwards from that position, oldest first. `before` and `since` lead to
+    further pages, so they outrank the other two."""
 
     partition: int | None = None
     offset: int | None = None
@@ -88,16 +84,20 @@ class MessageQuery:
     value_type: NumberType | None = None
     # The paths of the fields that the list shows.
     fields: tuple[str, ...] = ()
-    # A download has complete values, not only their beginning.
+    # A download reads more partitions, and for longer.
     is_download: bool = False
 
     @property
     def is_newest(self) -> bool:
-        return self.offset is None and self.time_ms is None and not self.since
+        return not self.since and (bool(self.before) or (self.offset is None and self.time_ms is None))
 
     @property
     def exact_key(self) -> ExactKey | None:
         return None if self.condition is None else self.condition.key
+
+    @property
+    def selection(self) -> Selection:
+        return Selection(self.condition, self.is_committed_only)
 
     @property
     def isolation(self) -> IsolationLevel:
@@ -121,22 +121,16 @@ class Message:
     fields: dict[str, str | None] | None
 
 
-@dataclass(frozen=True, slots=True)
-class CompleteMessage(Message):
-    """A message of a download, with its bytes."""
-
-    record: Record
-
-
 @dataclass(slots=True)
 class Messages:
     """One page of messages.
 
     `notes` say what could not be read, and why. `examined` counts the messages that were read, and `reached_ms` is the
-    time of the last one.
+    time that the reading has reached in all partitions.
 
     `older` and `newer` are the values of `before` and `since` for the pages next to this one. Empty if there are no
-    such messages. `end` is the value of `since` for messages that are written after this page."""
+    such messages. `end` is the value of `since` for messages that are written after this page. Following begins at
+    `bookmark`, which also has the partitions that are too many for the page."""
 
     messages: list[Message] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
@@ -145,6 +139,7 @@ class Messages:
     older: str = ""
     newer: str = ""
     end: str = ""
+    bookmark: str = ""
     # Partitions of which messages may be missing. `notes` say why.
     unread_partitions: list[int] = field(default_factory=list)
     # Whether a limit of bytes or time has ended the reading. `older` or `newer` continues it.
@@ -168,6 +163,7 @@ class _Scan:
     reached_ms: int | None = None
     range_length: int = 1
     is_lost: bool = False
+    has_gap: bool = False
 
 
 async def read_messages(
@@ -179,8 +175,6 @@ async def read_messages(
     found_bytes_max: int = SEARCH_BYTES_MAX,
 ) -> Messages:
     """A search ends early when the messages that it has found take `found_bytes_max`."""
-    if query.is_download:
-        found_bytes_max = max(found_bytes_max, DOWNLOAD_BYTES_MAX)
     client = TopicClient(topic, connect)
     try:
         reading = _Reading(client, query, has_client_left, schemas, found_bytes_max)
@@ -189,10 +183,6 @@ async def read_messages(
     finally:
         client.close()
     shown = reading.merge()
-    size_bytes = sum([each.size_bytes for each in shown])
-    if query.is_download and size_bytes > DOWNLOAD_BYTES_MAX:
-        reason = f"these messages have {size_text(size_bytes)}. Show fewer of them, and download those"
-        raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, reason)
     known = await schemas.load(topic.name, schema_names(each.record for each in shown))
     return await asyncio.to_thread(reading.result, shown, known)
 
@@ -219,7 +209,7 @@ class _Reading:
     ) -> None:
         self._client = client
         self._query = query
-        self._search = Search(query, schemas)
+        self._search = Search(client.topic.name, query.selection, schemas)
         is_search = query.condition is not None
         # A search stops early if the HTTP client closes its side of the connection. Other reads ignore that, because
         # some clients close their side after the request and still wait for the response.
@@ -234,15 +224,18 @@ class _Reading:
         self._scans: list[_Scan] = []
         # Partitions that are not read, because their start or end offset is unknown.
         self._unknown: list[int] = []
+        self._ends: Positions = {}
         self._examined = 0
         self._is_cut = False
 
     async def begin(self, topic: TopicImage) -> None:
         """Find the offset in each partition at which the reading for this page starts."""
         query, client = self._query, self._client
+        if query.condition is not None:
+            client.notes += await asyncio.to_thread(query.condition.check)
         chosen = [each.partition for each in topic.partitions if query.partition in (None, each.partition)]
         starts = await client.offsets(chosen, EARLIEST)
-        ends = await client.offsets(starts, LATEST, query.isolation)
+        ends = self._ends = await client.offsets(starts, LATEST, query.isolation)
         self._unknown = [partition for partition in chosen if partition not in ends]
         limit = PARTITIONS_MAX if query.condition is None else SEARCH_PARTITIONS_MAX
         # A file cannot say that partitions are missing. It only omits them to repeat a page without a search.
@@ -251,16 +244,20 @@ class _Reading:
             ends = self._first_ones(starts, ends, limit)
         if query.time_ms is not None and query.offset is not None:
             client.notes.append("The offset is not used, because there is also a time. Leave one of them empty.")
-        at_time = {} if query.time_ms is None else await client.offsets(ends, query.time_ms)
+        time_ms = None if query.since or query.before else query.time_ms
+        at_time = {} if time_ms is None else await client.offsets(ends, time_ms)
         for partition, end in ends.items():
             start = starts[partition]
             if query.is_newest:
                 first = query.before.get(partition, end)
-            elif query.time_ms is not None:
-                # ListOffsets answers -1 if all messages are older.
-                first = end if at_time.get(partition, -1) < 0 else at_time[partition]
-            else:
+            elif time_ms is None:
                 first = query.since.get(partition, start if query.offset is None else query.offset)
+            elif partition in at_time:
+                # ListOffsets answers -1 if all messages are older.
+                first = end if at_time[partition] < 0 else at_time[partition]
+            else:
+                self._unknown.append(partition)
+                continue
             first = min(max(start, first), end)
             self._scans.append(_Scan(partition, start, end, low=first, high=first))
 
@@ -329,12 +326,12 @@ class _Reading:
         first = next_offset = max(scan.start, scan.low - scan.range_length)
         found: list[FoundRecord] = []
         first_ms = None
-        size_bytes = 0
+        size_bytes, examined = 0, self._examined
         while next_offset < scan.low:
             if self._has_ended():
                 # The page must stop before the offsets from `first` to `scan.low` are all read. Discard what was found
                 # in them: the newest of these records are still unread, so the page would have a gap.
-                self._is_cut = True
+                self._is_cut, self._examined = True, examined
                 return
             part = await self._read(scan, next_offset, scan.start, scan.low)
             if part is None:
@@ -360,11 +357,13 @@ class _Reading:
         if fetched is None:
             scan.is_lost = True
             return None
-        part = await self._search.find(self._client.topic.name, fetched, scan.partition, first, end, count_max)
+        part = await self._search.find(fetched, scan.partition, first, end, count_max)
         self._bytes_left -= part.size_bytes
         self._found_bytes_left -= sum([each.size_bytes for each in part.found])
         self._examined += part.examined
-        self._client.notes += [f"Partition {scan.partition}: {note}" for note in part.notes]
+        for note in part.notes:
+            self._client.note(f"Partition {scan.partition}: {note}")
+            scan.has_gap = True
         return part
 
     def result(self, shown: Sequence[FoundRecord], schemas: Schemas) -> Messages:
@@ -383,23 +382,32 @@ class _Reading:
         has_newer = any(since[scan.partition] < scan.end for scan in self._scans)
         if self._is_cut and query.condition is None and len(shown) < query.count:
             self._client.notes.append("These messages are long, so the page has fewer of them.")
-        reached = [scan.reached_ms for scan in self._scans if scan.reached_ms is not None]
         messages = [present(each, query, schemas) for each in shown]
         reasons = Reasons()
         notes = [content.note for each in messages for content in (each.key, each.value) if content.note]
         if query.exact_key is not None and not shown:
             notes += query.exact_key.problems
+        if self._search.has_undecoded_values:
+            notes.append("Some values seem to have a schema that cannot be used, so only their bytes were searched.")
         return Messages(
             messages=messages,
             notes=[*self._client.notes, *filter(reasons.is_new, notes)],
             examined=self._examined,
-            reached_ms=(min if query.is_newest else max)(reached, default=None),
+            reached_ms=self._reached_ms(),
             older=positions_text(before) if has_older else "",
             newer=positions_text(since) if has_newer else "",
             end=positions_text({scan.partition: scan.end for scan in self._scans}),
-            unread_partitions=[*self._unknown, *[scan.partition for scan in self._scans if scan.is_lost]],
+            bookmark=str(Bookmark(self._client.topic.topic_id, self._ends)),
+            unread_partitions=self._unknown + [scan.partition for scan in self._scans if scan.is_lost or scan.has_gap],
             is_partial=self._is_cut,
         )
+
+    def _reached_ms(self) -> int | None:
+        """The time of the partition that is furthest behind. If all are read, that of the last message."""
+        least, most = (max, min) if self._query.is_newest else (min, max)
+        if unfinished := [scan.reached_ms for scan in self._scans if not self._is_exhausted(scan)]:
+            return None if None in unfinished else least(each for each in unfinished if each is not None)
+        return most((scan.reached_ms for scan in self._scans if scan.reached_ms is not None), default=None)
 
     def merge(self) -> Sequence[FoundRecord]:
         """Take the first messages of the page from all partitions. Within a partition, their offsets stay in order."""
@@ -415,36 +423,10 @@ class _Reading:
         return shown
 
 
-class Search:
-    """Finds the messages that a query wants in fetched batches. It loads the schemas that this needs."""
-
-    def __init__(self, query: MessageQuery, schemas: SchemaCache) -> None:
-        self._query = query
-        self._cache = schemas
-        self._schemas: Schemas = {}
-        self._requested: set[SchemaUse] = set()
-
-    async def find(
-        self, topic: str, fetched: Fetched, partition: int, first: int, end: int, count_max: int | None = None
-    ) -> Part:
-        while True:
-            selection = Selection(self._query.condition, self._query.is_committed_only, self._schemas)
-            part = await asyncio.to_thread(find_records, fetched, partition, first, end, selection, count_max)
-            missing = part.schema_ids - self._requested
-            if not missing:
-                return part
-            self._requested |= missing
-            loaded = await self._cache.load(topic, missing)
-            if not any(loaded.values()):
-                return part
-            self._schemas = {**self._schemas, **loaded}
-
-
 def present(found: FoundRecord, query: MessageQuery, schemas: Schemas) -> Message:
     record = found.record
-    characters = None if query.is_download else CHARACTERS_MAX if query.count == 1 else CHARACTERS_IN_LIST
-    kind = partial(CompleteMessage, record=record) if query.is_download else Message
-    return kind(
+    characters = CHARACTERS_MAX if query.count == 1 else CHARACTERS_IN_LIST
+    return Message(
         partition=found.partition,
         offset=record.offset,
         timestamp_ms=record.timestamp,

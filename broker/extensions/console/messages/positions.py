@@ -11,12 +11,34 @@ import zlib
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Mapping
 from itertools import accumulate, pairwise
+from typing import NamedTuple
 
 Positions = Mapping[int, int]
 
 PLAIN_LENGTH_MAX = 1_500
 UNPACKED_BYTES_MAX = 64 * 1024
+# A browser sends a bookmark back in the head of a request, both in the address and in a header.
+BOOKMARK_LENGTH_MAX = 6 * 1024
 _PLAIN = re.compile(r"(\d{1,9}:\d{1,18}(,|$))*", re.ASCII)
+
+
+class Bookmark(NamedTuple):
+    """Where following a topic continues. The id tells the topic from a later one with its name.
+
+    Its text lacks the positions if they are too many. They are then None."""
+
+    topic_id: bytes
+    positions: Positions | None
+
+    def __str__(self) -> str:
+        text = "" if self.positions is None else f"_{positions_text(self.positions)}"
+        return self.topic_id.hex() + (text if len(text) <= BOOKMARK_LENGTH_MAX else "")
+
+    @classmethod
+    def parse(cls, text: str) -> Bookmark:
+        """Raises ValueError."""
+        topic_id, has_positions, positions = text.partition("_")
+        return cls(bytes.fromhex(topic_id), parse_positions(positions) if has_positions else None)
 
 
 def positions_text(positions: Positions) -> str:

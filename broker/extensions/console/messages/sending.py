@@ -10,6 +10,7 @@ The form has a format for the key and one for the value. The format decides whic
 | schema:SUBJECT | the typed JSON, encoded with the subject's latest schema |
 | id:NUMBER | the same, with the schema that has this id |
 | guid:GUID | the same, with the schema that has this GUID. A header names it, and the data has no prefix |
+| auto | only for lines: the bytes that a download has, or else as `schema:` with the topic's own subject |
 """
 
 from __future__ import annotations
@@ -26,10 +27,11 @@ from uuid import UUID
 from millstream.broker.client.exact_json import read_exactly
 from millstream.broker.extensions.console.gateway.visitor import REGISTRY_TIMEOUT_S, Visitor
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_content, read_side
-from millstream.broker.extensions.console.messages.line_sending import Warn, lines_form
+from millstream.broker.extensions.console.messages.line_sending import AUTO, LineSender, Warn, lines_form
+from millstream.broker.extensions.console.messages.message_section import partitioner_field
 from millstream.broker.extensions.console.messages.messages import CHARACTERS_MAX, read_record
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
-from millstream.broker.extensions.console.parameters import headers_of, is_checked, whole_number
+from millstream.broker.extensions.console.parameters import chosen_partitioner, headers_of, is_checked, whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import form, labelled, page, partition_field, select
 from millstream.broker.extensions.schemas.values.decoding import Decoder, Schemas
@@ -53,7 +55,6 @@ from millstream.broker.limited_patterns import WORKER_S_MAX, MatchingTime
 from millstream.broker.metadata import SCHEMAS, TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
-from millstream.protocol.partitioner import partition_of
 from millstream.protocol.records import Header, Record
 
 TEXT, HEX, SUBJECT, ID, GUID = "text", "hex", "schema:", "id:", "guid:"
@@ -109,7 +110,8 @@ async def new_message(visitor: Visitor, topic: TopicImage, parameters: Mapping[s
     view.notes += [each.note for each in (key, value) if each.note]
     view.keeps_empty_key = record.key == b""
     if key.is_truncated or value.is_truncated:
-        view.notes.append("The message is too long for this page, and was cut. Send it again without changes instead.")
+        reason = 'this message is too long to be changed here. Use "Send this message again"'
+        raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, reason)
     # Leave out the headers that name a schema. Sending adds them again, from the format of the key or value.
     written_again = [HEADERS[side] for side in SIDES if _is_named_in_header(record, side)]
     for name, data in record.headers:
@@ -188,11 +190,16 @@ def sending_page(view: NewMessage) -> Html:
     def formats(part: str, *bytes_of_one: tuple[str, str]) -> Html:
         chosen = view.key_format if part == "key" else view.value_format
         choices = [(TEXT, "Text"), *bytes_of_one]
-        if chosen.startswith(ID):
+        if not bytes_of_one and chosen == f"{SUBJECT}{view.topic}-{part}":
+            chosen = AUTO
+            choices.insert(0, (AUTO, f"As downloaded, or JSON for {view.topic}-{part}"))
+        elif not bytes_of_one:
+            chosen = TEXT
+        elif chosen.startswith(ID):
             choices.append((chosen, f"JSON with the schema {chosen.removeprefix(ID)}"))
         elif chosen.startswith(GUID):
             choices.append((chosen, "JSON with the schema of the original"))
-        elif bytes_of_one and (with_header := _WITH_HEADER.fullmatch(chosen)):
+        elif with_header := _WITH_HEADER.fullmatch(chosen):
             kind = "Text" if with_header[1] == TEXT else "Hexadecimal"
             choices.append((chosen, f"{kind}, with the header that names the schema of the original"))
         choices += [(SUBJECT + subject, f"JSON for {subject}") for subject in view.subjects]
@@ -219,6 +226,7 @@ def sending_page(view: NewMessage) -> Html:
             if view.keeps_empty_key
             else None,
             labelled("Partition", partition_field(view.partitions, "By key")),
+            partitioner_field() if view.partitions > 1 else None,
             labelled("Value", element("textarea", view.value or "", name="value", rows=min(max(lines + 2, 6), 30))),
             formats("value", hexadecimal),
             element(
@@ -247,7 +255,9 @@ def sending_page(view: NewMessage) -> Html:
     )
 
 
-async def send_message(visitor: Visitor, topic: TopicImage, form: Form, warn: Warn) -> tuple[int, int]:
+async def send_message(
+    visitor: Visitor, topic: TopicImage, form: Form, sender: LineSender, warn: Warn
+) -> tuple[int, int]:
     """Returns the partition and offset of the new message."""
     # Refuse a value together with `is_null`, but only from the console's own form, which always has `value_format`. A
     # script that leaves out that field may send both, and its value is ignored.
@@ -269,10 +279,12 @@ async def send_message(visitor: Visitor, topic: TopicImage, form: Form, warn: Wa
             headers = with_schema_header(headers, "value", value_header)
     elif form.get("value"):
         warn("the value is left out, because is_null is set")
-    return await _produce(visitor, topic, key, value, headers, whole_number(form, "partition"))
+    if (partition := whole_number(form, "partition")) is None:
+        partition = await sender.partition_for(visitor, topic, key, value, chosen_partitioner(form))
+    return partition, await _produce(visitor, topic, partition, key, value, headers)
 
 
-async def copy_message(visitor: Visitor, topic: TopicImage, form: Form) -> tuple[str, int, int]:
+async def copy_message(visitor: Visitor, topic: TopicImage, form: Form, sender: LineSender) -> tuple[str, int, int]:
     """Send a message again, to the topic `to`. Returns the topic, partition and offset of the copy."""
     name = form.get("to") or topic.name
     to = visitor.view.topic(name, WRITE_TOPIC)
@@ -280,8 +292,8 @@ async def copy_message(visitor: Visitor, topic: TopicImage, form: Form) -> tuple
         raise HttpError(HTTPStatus.BAD_REQUEST, f"there is no topic {name}")
     partition, offset = whole_number(form, "partition") or 0, whole_number(form, "offset") or 0
     record = await _existing(visitor, topic, partition, offset)
-    written = await _produce(visitor, to, record.key, record.value, record.headers)
-    return name, *written
+    partition = await sender.partition_for(visitor, to, record.key, record.value, chosen_partitioner(form))
+    return name, partition, await _produce(visitor, to, partition, record.key, record.value, record.headers)
 
 
 async def _existing(visitor: Visitor, topic: TopicImage, partition: int, offset: int) -> Record:
@@ -296,16 +308,12 @@ async def _existing(visitor: Visitor, topic: TopicImage, partition: int, offset:
 async def _produce(
     visitor: Visitor,
     topic: TopicImage,
+    partition: int,
     key: bytes | None,
     value: bytes | None,
     headers: Sequence[Header],
-    partition: int | None = None,
-) -> tuple[int, int]:
-    """Write one record, and return its partition and offset.
-
-    With `partition` None, the key chooses it."""
-    if partition is None:
-        partition = 0 if key is None else partition_of(key, len(topic.partitions))
+) -> int:
+    """Write one record, and return its offset."""
     if partition >= len(topic.partitions):
         raise HttpError(HTTPStatus.BAD_REQUEST, f"topic {topic.name} has no partition {partition}")
     record = Record(0, visitor.view.now_ms(), key, value, list(headers))
@@ -316,7 +324,7 @@ async def _produce(
         client.close()
     if offset is None:
         raise HttpError(HTTPStatus.BAD_REQUEST, " ".join(client.notes).rstrip("."))
-    return partition, offset
+    return offset
 
 
 async def _content(
@@ -391,6 +399,8 @@ async def line_encoders(visitor: Visitor, topic: str, form: Form) -> Encoders:
 
     async def encoder(side: Side) -> Encoder | None:
         written_as = form.get(f"{side}_format") or TEXT
+        if written_as == AUTO:
+            written_as = f"{SUBJECT}{topic}-{side}"
         try:
             return None if written_as == TEXT else await _find_encoder(visitor, written_as, f"{topic}-{side}", matching)
         except ValueError as error:

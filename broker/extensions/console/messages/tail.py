@@ -1,7 +1,9 @@
 """New messages of a topic as they arrive, as server-sent events.
 
-A busy topic has more messages than a person can read, so each event has only the newest ones. The pauses between polls
-are chosen so that following a topic takes about the fraction `BUSY_SHARE` of the node's time.
+A busy topic has more messages than a person can read, so each event has only the newest ones. Whatever an event leaves
+out becomes a mark in the list. The id of an event is a bookmark, with which a browser continues after a pause.
+
+The pauses between polls are chosen so that following a topic takes about the fraction `BUSY_SHARE` of the node's time.
 """
 
 from __future__ import annotations
@@ -9,13 +11,16 @@ from __future__ import annotations
 import asyncio
 import json
 from bisect import bisect_right
+from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass, field
+from enum import StrEnum
 from itertools import accumulate
 
-from millstream.broker.extensions.console.messages.found_records import FoundRecord
-from millstream.broker.extensions.console.messages.message_section import message_row
-from millstream.broker.extensions.console.messages.messages import MessageQuery, Search, present
-from millstream.broker.extensions.console.messages.positions import positions_text
+from millstream.broker.extensions.console.messages.found_records import RECORD_OBJECT_BYTES, FoundRecord, Search
+from millstream.broker.extensions.console.messages.message_section import gap_mark, message_row
+from millstream.broker.extensions.console.messages.messages import BYTES_MAX, MessageQuery, present
+from millstream.broker.extensions.console.messages.positions import Bookmark
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.rendering.html import join
 from millstream.broker.extensions.console.rendering.layout import as_sentence
@@ -28,8 +33,8 @@ from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
 MESSAGES_PER_EVENT = 50
-# The most messages per partition that a search examines for one event.
-EXAMINED_PER_EVENT = 5_000
+# A search that is more offsets behind in a partition than the first number continues with the newest ones.
+BEHIND_MAX, NEWEST_SEARCHED = 100_000, 5_000
 INTERVAL_S = 0.5
 # The longest pause between two polls. The pause grows with the time that a poll took, such as on a slow node.
 INTERVAL_S_MAX = 5.0
@@ -38,95 +43,174 @@ BUSY_SHARE = 0.005
 # browser that has left. If the first poll finds nothing, it writes a comment too, which shows the client that the
 # stream has started.
 IDLE_EVENTS_MAX = 30
-# The longest event id. The id lists an offset per partition, and the browser sends it back in an HTTP header. So events
-# of a topic with very many partitions have no id.
-ID_LENGTH_MAX = 8 * 1024
+FOLLOWING = "Following."
+
+
+class Gap(StrEnum):
+    """Why the list lacks messages."""
+
+    TOO_MANY = "There were too many messages to show them all"
+    UNSEARCHED = "There were too many messages to search them all"
+    UNREADABLE = "Some messages could not be read or searched"
+    DELETED = "Messages were deleted before they could be shown"
+    COMPACTED = "Compaction has removed some messages before they could be shown"
+    TRUNCATED = "The topic has lost its newest messages, and others get their offsets"
+    RECREATED = "The topic was deleted and created again. The messages below are those of the former topic"
+    TOO_WIDE = "Messages can be missing here, because the topic has too many partitions to continue after a pause"
+
+
+@dataclass(slots=True)
+class _News:
+    """The result of one poll. `gaps` has the offsets by partition."""
+
+    found: list[FoundRecord] = field(default_factory=list)
+    gaps: dict[Gap, dict[int, range]] = field(default_factory=dict)
+    is_behind: bool = False
+
+    def add_gap(self, gap: Gap, partition: int, first: int, end: int) -> None:
+        if first < end:
+            known = self.gaps.setdefault(gap, {}).get(partition, range(first, end))
+            self.gaps[gap][partition] = range(min(first, known.start), max(end, known.stop))
+
+    def add(self, found: list[FoundRecord], bytes_max: int) -> None:
+        """Keep the newest messages that fit into an event."""
+        newest = sorted(self.found + found, key=lambda each: (each.record.timestamp, each.record.offset), reverse=True)
+        sizes = list(accumulate(each.size_bytes for each in newest[:MESSAGES_PER_EVENT]))
+        count = max(1, bisect_right(sizes, bytes_max))
+        self.found = newest[:count]
+        for each in newest[count:]:
+            self.add_gap(Gap.TOO_MANY, each.partition, each.record.offset, each.record.offset + 1)
 
 
 async def follow(
     find_topic: Callable[[], Awaitable[TopicImage | None]],
     query: MessageQuery,
+    bookmark: Bookmark | None,
     connect: Connect,
     has_client_left: Callable[[], bool],
     schemas: SchemaCache,
     bytes_max: Callable[[], int],
 ) -> AsyncIterator[bytes]:
+    """Without a `bookmark`, it begins at `query.since`, or else at the end."""
     clock = asyncio.get_running_loop().time
-    positions = dict(query.since)
-    search = Search(query, schemas)
-    skipped = idle = 0
-    client: TopicClient | None = None
+    follower = _Follower(query, bookmark, connect, schemas)
+    sent_status, idle = FOLLOWING, 0
     try:
-        while (topic := await find_topic()) is not None and not has_client_left():
-            began = clock()
-            if client is None or client.topic is not topic or client.notes:
-                # Use a new client at the start, after the topic's metadata has changed, and after a failed request.
-                if client is not None:
-                    client.close()
-                client = TopicClient(topic, connect)
-                await _skip_deleted(client, positions)
-            found, left_out = await _new_messages(client, query, search, positions, bytes_max())
-            skipped += left_out
-            idle = 0 if found or left_out else idle + 1
+        while not has_client_left():
+            began, news, status = clock(), _News(), "The topic was deleted."
+            if (topic := await find_topic()) is not None:
+                status = await follower.poll(topic, news, bytes_max())
+            if topic is not None and (news.found or news.gaps):
+                known = await schemas.load(topic.name, schema_names(each.record for each in news.found))
+                html = await asyncio.to_thread(_rows, topic.name, news, query, known)
+            else:
+                html = ""
+            idle = 0 if html or follower.has_advanced or status != sent_status else idle + 1
             if not idle:
-                known = await schemas.load(topic.name, schema_names(each.record for each in found))
-                yield await asyncio.to_thread(
-                    _event, topic.name, found, query, skipped, known, positions_text(positions)
-                )
+                sent_status = status
+                yield f"id: {follower.bookmark()}\ndata: {json.dumps({'html': html, 'status': status})}\n\n".encode()
             elif idle % IDLE_EVENTS_MAX == 1:
                 yield b": waiting\n\n"
-            await asyncio.sleep(min(max(INTERVAL_S, (clock() - began) / BUSY_SHARE), INTERVAL_S_MAX))
+            can_catch_up = news.is_behind and not news.gaps
+            pause_s = 0 if can_catch_up else (clock() - began) / BUSY_SHARE
+            await asyncio.sleep(min(max(INTERVAL_S, pause_s), INTERVAL_S_MAX))
     except HttpError:
         return  # the visitor has just lost the permission
     except KafkaError as error:
         yield f"event: refused\ndata: {json.dumps(as_sentence(error.message))}\n\n".encode()
     finally:
-        if client is not None:
-            client.close()
+        follower.close()
 
 
-async def _skip_deleted(client: TopicClient, positions: dict[int, int]) -> None:
-    """Advance each offset in `positions` to the log start offset, if the records before that were deleted."""
-    known = [partition for partition in positions if partition < len(client.topic.partitions)]
-    for partition, start in (await client.offsets(known, EARLIEST)).items():
-        positions[partition] = max(positions[partition], start)
+class _Follower:
+    """The offsets up to which a browser has all messages, or marks for them. A new partition begins at offset 0."""
 
+    def __init__(self, query: MessageQuery, bookmark: Bookmark | None, connect: Connect, schemas: SchemaCache) -> None:
+        self._query = query
+        self._connect = connect
+        self._schemas = schemas
+        self._topic_id, positions = bookmark or (b"", query.since or None)
+        self._positions = dict(positions or {})
+        self._begins_at_end = positions is None
+        self._sent = dict(self._positions)
+        self._client: TopicClient | None = None
+        self._search: Search | None = None
 
-async def _new_messages(
-    client: TopicClient, query: MessageQuery, search: Search, positions: dict[int, int], bytes_max: int
-) -> tuple[list[FoundRecord], int]:
-    """Read the messages after `positions`, and advance `positions`.
+    def close(self) -> None:
+        if self._client is not None:
+            self._client.close()
 
-    Returns the newest messages that fit into an event, and the number of messages that were skipped."""
-    wanted = [each.partition for each in client.topic.partitions if query.partition in (None, each.partition)]
-    ends = await client.offsets(wanted, LATEST, query.isolation)
-    found: list[FoundRecord] = []
-    length = MESSAGES_PER_EVENT if query.condition is None else EXAMINED_PER_EVENT
-    skipped = 0
-    for partition, end in ends.items():
-        begin = positions.get(partition, end)
-        first = max(begin, end - length)
-        skipped += first - begin
-        while first < end:
+    @property
+    def has_advanced(self) -> bool:
+        return self._positions != self._sent
+
+    def bookmark(self) -> Bookmark:
+        self._sent = dict(self._positions)
+        return Bookmark(self._topic_id, None if self._begins_at_end else self._sent)
+
+    async def poll(self, topic: TopicImage, news: _News, bytes_max: int) -> str:
+        """Add to `news` what was written since the last poll. Returns the status for the user."""
+        if self._client is None or self._client.topic is not topic or self._client.notes:
+            # Use a new client at the start, after the topic's metadata has changed, and after a failed request.
+            self.close()
+            self._client = TopicClient(topic, self._connect)
+        client, query = self._client, self._query
+        wanted = [each.partition for each in topic.partitions if query.partition in (None, each.partition)]
+        ends = await client.offsets(wanted, LATEST, query.isolation)
+        if self._topic_id not in (b"", topic.topic_id):
+            news.gaps[Gap.RECREATED], self._positions = {}, {}
+        elif self._begins_at_end:
+            self._positions, self._sent = dict(ends), dict(ends)
+            if self._topic_id:
+                news.gaps[Gap.TOO_WIDE] = {}
+        self._topic_id, self._begins_at_end = topic.topic_id, False
+        await self._read(client, await self._skip(client, ends, news), news, bytes_max)
+        if client.notes:
+            return f"Following, but messages can be late. {' '.join(client.notes)}"
+        return "Following. Earlier messages are still being read." if news.is_behind else FOLLOWING
+
+    async def _skip(self, client: TopicClient, ends: dict[int, int], news: _News) -> dict[int, int]:
+        """Move past the messages that are gone or too many. Returns the end offsets of the partitions to read."""
+        positions = self._positions
+        starts = await client.offsets([each for each in ends if positions.get(each, 0) != ends[each]], EARLIEST)
+        for partition, start in starts.items():
+            known, end = positions.get(partition, 0), ends[partition]
+            first = kept = min(max(known, start), end)
+            news.add_gap(Gap.TRUNCATED, partition, end, known)
+            news.add_gap(Gap.DELETED, partition, known, kept)
+            if self._query.condition is None:
+                first = max(kept, end - MESSAGES_PER_EVENT)
+                news.add_gap(Gap.TOO_MANY, partition, kept, first)
+            elif end - kept > BEHIND_MAX:
+                first = end - NEWEST_SEARCHED
+                news.add_gap(Gap.UNSEARCHED, partition, kept, first)
+            positions[partition] = first
+        return {each: ends[each] for each in starts if positions[each] < ends[each]}
+
+    async def _read(self, client: TopicClient, ends: dict[int, int], news: _News, bytes_max: int) -> None:
+        """Read the partitions in turns, up to `BYTES_MAX`. Quiet ones come first, so that busy ones hide none."""
+        positions, bytes_left = self._positions, BYTES_MAX
+        search = self._search = self._search or Search(client.topic.name, self._query.selection, self._schemas)
+        waiting = deque(sorted(ends, key=lambda each: ends[each] - positions[each]))
+        while waiting and bytes_left > 0:
+            partition = waiting.popleft()
+            first = positions[partition]
             fetched = await client.fetch(partition, first)
             if fetched is None or not fetched.data:
-                break
-            part = await search.find(client.topic.name, fetched, partition, first, end)
-            kept = _newest(found + part.found, bytes_max)
-            found, skipped = kept, skipped + len(found) + len(part.found) - len(kept)
-            first = part.next_offset
-        positions[partition] = max(first, begin)
-    return found, skipped
+                continue
+            part = await search.find(fetched, partition, first, ends[partition])
+            end = positions[partition] = min(part.next_offset, ends[partition])
+            if part.notes or part.examined + part.markers < end - first:
+                news.add_gap(Gap.UNREADABLE if part.notes else Gap.COMPACTED, partition, first, end)
+            await asyncio.to_thread(news.add, part.found, bytes_max)
+            bytes_left -= part.size_bytes + part.examined * RECORD_OBJECT_BYTES
+            if end < ends[partition]:
+                waiting.append(partition)
+        news.is_behind = bool(waiting)
 
 
-def _newest(found: list[FoundRecord], bytes_max: int) -> list[FoundRecord]:
-    newest = sorted(found, key=lambda each: each.record.timestamp, reverse=True)[:MESSAGES_PER_EVENT]
-    return newest[: max(1, bisect_right(list(accumulate(each.size_bytes for each in newest)), bytes_max))]
-
-
-def _event(
-    topic: str, found: list[FoundRecord], query: MessageQuery, skipped: int, schemas: Schemas, reached: str
-) -> bytes:
-    rows = [message_row(topic, present(each, query, schemas), query) for each in found]
-    event_id = f"id: {reached}\n" if len(reached) <= ID_LENGTH_MAX else ""
-    return f"{event_id}data: {json.dumps({'html': join(*rows), 'skipped': skipped})}\n\n".encode()
+def _rows(topic: str, news: _News, query: MessageQuery, schemas: Schemas) -> str:
+    rows = [message_row(topic, present(each, query, schemas), query) for each in news.found]
+    gaps = reversed(news.gaps.items())
+    gone = (Gap.DELETED, Gap.TRUNCATED)
+    return join(*rows, *[gap_mark(topic, gap, offsets, None if gap in gone else query) for gap, offsets in gaps])

@@ -89,7 +89,7 @@ class TopicClient:
         try:
             return await self.fetch_within_quota(partition, offset)
         except QuotaUsedUp as error:
-            self._note(as_sentence(str(error)))
+            self.note(as_sentence(str(error)))
             return None
 
     async def fetch_within_quota(self, partition: int, offset: int) -> Fetched | None:
@@ -130,7 +130,7 @@ class TopicClient:
         if written.error_code:
             self._was_too_large = written.error_code == ErrorCode.MESSAGE_TOO_LARGE
             reason = written.error_message or ErrorCode(written.error_code).name
-            self._note(f"Partition {partition} refused the message: {reason}.")
+            self.note(f"Partition {partition} refused the message: {reason}.")
             return None
         return written.base_offset
 
@@ -158,13 +158,13 @@ class TopicClient:
             for each in [] if response is None else response.topics[0].partitions:
                 if each.error_code:
                     reason = ErrorCode(each.error_code).name.lower().replace("_", " ")
-                    self._note(f"Partition {each.partition_index} has kept its messages: {reason}.")
+                    self.note(f"Partition {each.partition_index} has kept its messages: {reason}.")
 
     async def _send(
         self, leader: int, request: Request, response_type: type[R], version: int, partitions: Sequence[int]
     ) -> R | None:
         if leader == NO_LEADER:
-            self._note(f"Without a leader: {_names(partitions)}.")
+            self.note(f"Without a leader: {_names(partitions)}.")
             return None
         if leader in self._lost:
             return None
@@ -174,15 +174,15 @@ class TopicClient:
             return await self._peers[leader].send(request, response_type, version=version, timeout_ms=TIMEOUT_MS)
         except PeerUnreachable as error:
             self._lost.add(leader)
-            self._note(f"Node {leader}, which leads {_names(partitions)}, did not answer: {error}.")
+            self.note(f"Node {leader}, which leads {_names(partitions)}, did not answer: {error}.")
             return None
 
     def _is_readable(self, partition: int, error_code: int) -> bool:
         if error_code:
-            self._note(f"Partition {partition} cannot be read: {ErrorCode(error_code).name}.")
+            self.note(f"Partition {partition} cannot be read: {ErrorCode(error_code).name}.")
         return not error_code
 
-    def _note(self, note: str) -> None:
+    def note(self, note: str) -> None:
         if note not in self.notes:
             self.notes.append(note)
 

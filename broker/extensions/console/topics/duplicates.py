@@ -10,15 +10,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from functools import partial
 from http import HTTPStatus
-from typing import TypeVar
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.resumable_producer import next_batch
-from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.task_failures import note_failure
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.console.cluster.cluster_views import DuplicateProgress
@@ -27,6 +25,7 @@ from millstream.broker.extensions.console.gateway.quotas import Usage
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.messages.found_records import Fetched, Part, Selection, find_records
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
+from millstream.broker.extensions.console.messages.topic_reader import TopicReader
 from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.extensions.console.parameters import is_checked
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
@@ -50,17 +49,12 @@ KEPT_MAX = 20
 SHOWN_S = 600.0
 # The size of a batch before compression, unless the topic only accepts smaller ones.
 BATCH_BYTES = 512 * 1024
-# How often a step is repeated while leaders move, with growing pauses.
-ATTEMPTS_MAX = 10
-PAUSE_S, PAUSE_S_MAX = 0.2, 5.0
 # The timeout of the client that writes the duplicate, for each request and for its retries.
 WRITE_TIMEOUT_S = 30.0
 # After each step, copying pauses for as long as the step took, up to this time. The step may have waited for a quota.
 STEP_PAUSE_S_MAX = 1.0
 # Settings that the duplicate does not get, because their values name partitions and nodes of the original topic.
 OMITTED_SETTINGS = ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas")
-
-T = TypeVar("T")
 
 
 class _Stopped(Exception):
@@ -143,11 +137,11 @@ class _Duplicate:
     def __init__(self, visitor: Visitor, source: TopicImage, target: str, target_id: bytes) -> None:
         self.progress = DuplicateProgress(source.name)
         self._visitor = visitor
-        self._source_id, self.target_id = source.topic_id, target_id
+        self.target_id = target_id
         self._target = target
         self._writer = visitor.blocking_client(WRITE_TIMEOUT_S)
         self._producers: dict[Compression, Producer] = {}
-        self._reader = TopicClient(source, visitor.connect)
+        self._reader = TopicReader(visitor, source, IsolationLevel.READ_COMMITTED)
         loop = asyncio.get_running_loop()
         self._clock = loop.time
         self._ended_s = 0.0
@@ -167,7 +161,7 @@ class _Duplicate:
         progress = self.progress
         error = "it ended unexpectedly, see the log of this node"
         try:
-            starts, ends = await self._retry(_ranges)
+            starts, ends = await self._reader.retry(self._ranges)
             progress.total = sum(ends[partition] - starts[partition] for partition in ends)
             for partition, end in ends.items():
                 await self._fill_partition(partition, starts[partition], end)
@@ -189,7 +183,7 @@ class _Duplicate:
     async def _fill_partition(self, partition: int, offset: int, end: int) -> None:
         while offset < end:
             began_s = self._clock()
-            fetched = await self._fetch(partition, offset, end)
+            _, fetched = await self._reader.fetch(partition, offset, end)
             bytes_max = min(BATCH_BYTES, self._visitor.view.batch_bytes_max(self._target))
             part, batches, compression = await asyncio.to_thread(_read, fetched, partition, offset, end, bytes_max)
             if part.notes:
@@ -202,26 +196,6 @@ class _Duplicate:
             self.progress.done += part.next_offset - offset
             offset = part.next_offset
             await asyncio.sleep(min(self._clock() - began_s, STEP_PAUSE_S_MAX))
-
-    async def _fetch(self, partition: int, offset: int, end: int) -> Fetched:
-        """Batches from `offset` on, or from the first one that retention has left."""
-
-        async def fetch(client: TopicClient) -> Fetched | None:
-            await self._visitor.wait_for_quota(Usage.READING)
-            fetched = await client.fetch(partition, offset)
-            if fetched is None:
-                start = (await client.offsets([partition], EARLIEST)).get(partition, offset)
-                if start >= end:
-                    return Fetched(b"")
-                if start > offset:
-                    fetched = await client.fetch(partition, start)
-            # Just after an election, the new leader's high watermark can be lower than the former leader's. The
-            # partition then seems to end here, or its transactions seem to be open. None makes `_retry` fetch again.
-            if fetched is None or fetched.aborted is None or len(fetched.data) < RECORD_BATCH_HEADER_SIZE:
-                return None
-            return fetched
-
-        return await self._retry(fetch)
 
     def _write(self, partition: int, records: list[Record], compression: Compression) -> None:
         """Produce the records to the duplicate, on a worker thread. Raises _Stopped if one is refused."""
@@ -244,33 +218,16 @@ class _Duplicate:
         if refused:
             raise _Stopped(f"Partition {partition} refused the message: {refused[min(refused)]}.")
 
-    async def _retry(self, step: Callable[[TopicClient], Awaitable[T | None]]) -> T:
-        """Run `step` with a client for the source topic, and return its result.
-
-        `step` returns None if it failed, for example while a leader moves. Raises _Stopped after `ATTEMPTS_MAX`
-        tries."""
-        reason = "a topic was deleted"
-        for attempt in range(1, ATTEMPTS_MAX + 1):
-            topic = self._visitor.view.topic_with_id(self._source_id)
-            # The duplicate was just created, and may not be in this node's metadata yet. If so, wait and try again.
-            if topic is not None and self._visitor.view.topic_with_id(self.target_id) is not None:
-                if self._reader.topic is not topic or self._reader.notes:  # leaders have changed, or one did not answer
-                    self._reader.close()
-                    self._reader = TopicClient(topic, self._visitor.connect)
-                result = await step(self._reader)
-                if result is not None:
-                    return result
-                reason = " ".join(self._reader.notes) or "the last messages cannot be read"
-            await asyncio.sleep(growing_pause_s(attempt, PAUSE_S, PAUSE_S_MAX))
-        raise _Stopped(reason)
-
-
-async def _ranges(client: TopicClient) -> tuple[dict[int, int], dict[int, int]] | None:
-    """The first and the end offset of each partition. None if one of them is not known."""
-    partitions = range(len(client.topic.partitions))
-    starts = await client.offsets(partitions, EARLIEST)
-    ends = await client.offsets(partitions, LATEST, IsolationLevel.READ_COMMITTED)
-    return (starts, ends) if len(starts) == len(ends) == len(partitions) else None
+    async def _ranges(self, client: TopicClient) -> tuple[dict[int, int], dict[int, int]] | None:
+        """The first and the end offset of each partition. None if one of them is not known."""
+        # The duplicate was just created, and may not be in this node's metadata yet.
+        if self._visitor.view.topic_with_id(self.target_id) is None:
+            client.note("a topic was deleted")
+            return None
+        partitions = range(len(client.topic.partitions))
+        starts = await client.offsets(partitions, EARLIEST)
+        ends = await client.offsets(partitions, LATEST, IsolationLevel.READ_COMMITTED)
+        return (starts, ends) if len(starts) == len(ends) == len(partitions) else None
 
 
 def _read(

@@ -80,6 +80,10 @@ class RefusedSchemas(dict[SchemaUse, None]):
     """The `Schemas` of a user who may not read the registry."""
 
 
+class UnansweredSchemas(dict[SchemaUse, Decoder]):
+    """`Schemas` of which some are missing, because the registry has not answered in time."""
+
+
 class SchemaCache:
     """Loads and keeps the decoders of schemas.
 
@@ -106,7 +110,8 @@ class SchemaCache:
         with suppress(TimeoutError):
             async with asyncio.timeout(self._timeout_s):
                 await self._find(topic, names, self._ask, found)
-        return found
+            return found
+        return UnansweredSchemas(found)
 
     async def _find(
         self, topic: str, names: Iterable[SchemaUse], ask: AskRegistry, found: dict[SchemaUse, Decoder]

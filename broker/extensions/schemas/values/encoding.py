@@ -105,6 +105,15 @@ class Encoder:
         """Like `encode`, for a value that is given as JSON, or as a text without quotation marks."""
         return _reported(self._encode_text(text), report)
 
+    def has_written(self, data: bytes, value: Any, read_with: object) -> bool:
+        """Whether `read_with` is the id of this schema or of another version, which writes `value` as in `data`."""
+        if type(read_with) is not int or not 0 < read_with <= ID_MAX:
+            return False
+        with suppress(ValueError):
+            version = self if read_with == self._schema.id else self._version(read_with)
+            return version is not None and data.endswith(version._encode(value).data)
+        return False
+
     def _encode(self, value: Any, read_with: int | None = None) -> Encoded:
         if read_with is not None and 0 < read_with <= ID_MAX:
             with suppress(ValueError):

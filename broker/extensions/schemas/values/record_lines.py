@@ -14,10 +14,10 @@ from millstream.broker.client.exact_json import read_number
 from millstream.broker.client.line_files import ONE_LINE_EACH
 from millstream.broker.client.number_types import NumberType
 from millstream.broker.client.producer import InvalidRecord
-from millstream.broker.client.record_objects import plain_field
+from millstream.broker.client.record_objects import original_of, plain_field
 from millstream.broker.config.text_files import parse_json
 from millstream.broker.extensions.schemas.values.doubts import Doubt, DoubtReport, raise_refusal
-from millstream.broker.extensions.schemas.values.framing import Side, framed, schema_header, with_schema_header
+from millstream.broker.extensions.schemas.values.framing import SIDES, Side, framed, schema_header, with_schema_header
 from millstream.broker.text import unescaped
 from millstream.broker.times import looks_like_seconds
 from millstream.protocol.records import Header
@@ -27,10 +27,11 @@ if TYPE_CHECKING:
 
 INTEGER_MAX = 2**63 - 1
 FIELDS = {"key", "key_base64", "value", "value_base64", "headers", "partition", "timestamp", "offset"}
-# `consume` also prints these.
+# `consume` and the console's download also have these.
 OTHER_FIELDS = {
     "topic",
-    *(f"{side}_{name}" for side in ("key", "value") for name in ("schema", "is_encoded_null", "number_type")),
+    "partition_count",
+    *(f"{side}_{name}" for side in SIDES for name in ("schema", "is_encoded_null", "number_type", "original")),
 }
 # The fields of `kcat -J`, with our names. Those without one are not a part of the record.
 KCAT_FIELDS = {
@@ -299,6 +300,9 @@ def _side(fields: dict[str, Any], writing: _Writing, headers: list[Header]) -> t
         return _bytes(fields, side), headers
     if (number_type := fields.get(f"{side}_number_type")) is not None:
         return _number(value, number_type, side), headers
+    original = original_of(fields, side)
+    if original is not None and (encoder is None or encoder.has_written(original, value, read_with)):
+        return original, headers
     if encoder is None:
         if value is None:
             advice = f'{writing.advice}, or remove "{side}_is_encoded_null"'

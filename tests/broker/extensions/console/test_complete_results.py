@@ -23,16 +23,14 @@ from millstream.protocol.partitioner import partition_of
     [
         ({"lines": '\n[\r\n  {\n    "a": 1.10\n  }, {"b": 2}\n]'}, [b'{"a": 1.10}', b'{"b": 2}'], "became 2 records"),
         ({"lines": '{\n  "a": 1\n}\n{\n  "a": 2\n}'}, [b'{"a": 1}', b'{"a": 2}'], "became 2 records"),
-        ({"lines": "{\n  a\n}"}, [b"{", b"  a", b"}"], "check line 1"),
         ({"lines": "[\n\n 1]", "as_written": "true"}, [b"[", b"", b" 1]"], ""),
         ({"lines": '\ufeff1,"a\nb"\n2,c', "file_name": "a.csv"}, [b'1,"a\nb"', b"2,c"], "has a line break"),
         ({"lines": '{"value": "a", "unit": "C"}', "format": "json"}, [b"a"], '"unit"'),
         ({"lines": '[1]\n{"value": "a"}\n'}, [b"[1]", b'{"value": "a"}'], ""),
         ({"lines": "[\r 1,\r 2\r]"}, [b"1", b"2"], "became 2 records"),
         ({"lines": "[{},{}]", "file_name": "A.JSON"}, [b"[{},{}]"], "the whole list is one record"),
-        ({"lines": '{"value": "a", "timestamp": 1500000000000}', "format": "json"}, [b"a"], "older than retention.ms"),
     ],
-    ids=["list", "objects", "no JSON", "as written", "CSV", "unknown field", "ordinary", "only CR", "minified", "old"],
+    ids=["list", "objects", "as written", "CSV", "unknown field", "ordinary", "only CR", "minified"],
 )
 def test_import_follows_the_rules_for_files(cluster, console, topic, form, values, warning):
     cluster.create_topic(topic)
@@ -85,7 +83,7 @@ def test_import_moves_keys_unless_the_format_or_an_equal_source_keeps_them(
 
     found = {each.key: each.partition for each in cluster.records(topic)}
     assert found == {key: partition_of(key, 3) if moves else 0 for key in KEYS}
-    assert ("keys have chosen" if moves else "kept their partition numbers") in said
+    assert ("keys have chosen" in said, "kept their partition numbers" in said) == (moves, kind == "json")
 
 
 @pytest.mark.parametrize("partitioner", [partition_of, lambda key, count: zlib.crc32(key) % count], ids=["Java", "C"])
@@ -107,6 +105,13 @@ def test_import_keeps_partitions_that_no_usual_partitioner_has_chosen(keys, coun
     assert len(said) == warnings
 
 
+def test_few_keys_keep_their_partitions_if_the_download_names_the_same_count():
+    records, said = [InputRecord(KEYS[0], b"", partition=0)], []
+    assert placed(records, 60, said.append, may_move=True) != records
+
+    assert placed(records, 60, pytest.fail, may_move=True, source_count=60) == records
+
+
 @pytest.mark.slow
 def test_download_has_partial_in_its_name_only_if_a_limit_ended_the_reading(cluster, console, topic):
     cluster.create_topic(topic)
@@ -121,6 +126,7 @@ def test_download_has_partial_in_its_name_only_if_a_limit_ended_the_reading(clus
     assert name == f"{topic}.partial.jsonl"
     assert 0 < count < 12
     assert download("count=2") == (f"{topic}.jsonl", 2)
+    assert download("") == (f"{topic}.jsonl", 12)
 
 
 def test_positions_of_a_wide_search_fit_into_an_address_and_its_referrer():

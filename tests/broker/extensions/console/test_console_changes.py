@@ -207,10 +207,10 @@ def test_offsets_of_a_group_with_members_are_not_changed(cluster: millstream.Clu
 
 def next_event(events: HTTPResponse) -> str:
     """The HTML of the next messages that arrive."""
-    while not (line := events.readline()).startswith(b"data: "):
-        assert line, "the node has ended the connection"
-    html: str = json.loads(line.removeprefix(b"data: "))["html"]
-    return html
+    while line := events.readline():
+        if line.startswith(b"data: ") and (html := json.loads(line.removeprefix(b"data: "))["html"]):
+            return html
+    raise AssertionError("the node has ended the connection")
 
 
 def test_new_messages_are_followed(cluster: millstream.Cluster, console: ConsoleClient) -> None:

@@ -10,6 +10,7 @@ import pytest
 
 from millstream.broker.extensions.console.messages.condition import Condition, Place
 from millstream.broker.extensions.schemas.values.decoding import Decoder
+from millstream.broker.extensions.schemas.values.framing import SchemaUse
 from millstream.broker.extensions.schemas.values.schemas import ValueSchema
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import Record
@@ -134,7 +135,7 @@ def test_fields_are_found_in_what_python_writes(text: str) -> None:
 
 def test_fields_are_found_in_values_that_a_schema_decodes() -> None:
     text = '{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "int"}]}'
-    schemas = {7: Decoder(ValueSchema(7, None, "AVRO", text, {}))}
+    schemas = {SchemaUse("value", 7): Decoder(ValueSchema(7, None, "AVRO", text, {}))}
     values = [b"\0\0\0\0\7" + bytes([2 * number]) for number in range(9)]
     unknown, malformed = b"\0\0\0\0\1\3", b"\0\0\0\0\7"
     records = [Record(0, 0, None, value, []) for value in [*values, unknown, malformed, None]]
@@ -142,6 +143,84 @@ def test_fields_are_found_in_values_that_a_schema_decodes() -> None:
     found = Condition("id=3", Place.FIELD).selector(schemas)(records)
 
     assert [record.value for record in found] == [values[3]]
+
+
+@pytest.mark.parametrize("value", ['"12.50"', "12.5", "1.25e1"])
+@pytest.mark.parametrize(
+    ("text", "is_found"),
+    [("n>9", True), ("n=12.5", True), ("n=12.500", True), ("n<9", False), ("n!=12.5", False), ("n>=12.51", False)],
+)
+def test_decimals_are_compared_as_numbers(value, text, is_found):
+    assert finds(text, Place.FIELD, value=f'{{"n": {value}}}'.encode()) == is_found
+
+
+@pytest.mark.parametrize(
+    ("value", "true", "false"),
+    [
+        ('"-0.50"', "n<-0.25", "n<-1"),
+        ('"1E-8"', "n<0.0000001", "n>1"),
+        ("0.1", "n>=0.1", "n>0.1"),
+        ("9007199254740993", "n>9007199254740992", "n=9007199254740992"),
+        ("1.000000000000000001", "n>1", "n=1"),
+        ('"01234"', "n=01234", "n=1234"),
+        ('"1.10"', 'n="1.10"', 'n="1.1"'),
+        ('"2026-02-01"', "n>2026", "n>2027"),
+    ],
+)
+def test_numbers_are_exact_and_other_texts_stay_texts(value, true, false):
+    assert [finds(text, Place.FIELD, value=f'{{"n": {value}}}'.encode()) for text in (true, false)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *[f"a=1{joint}b=2" for joint in (" || ", "||", " AND ", " and ", " OR ", " & ", "&", ", ", ",", "; ", " ")],
+        *["a='x'", "a=“x”", 'a="x', 'a="x" or "y"', "a=x OR y", "a~x || b=2", "a~'x'", "paid and total>5", "(a=1)"],
+        *["a===1", "a<>1", "a=>1", "a>", "1<a<5", "a>9,5", "a=1 &&", "a[x]=1", "!a", "a in (1, 2)", "a is null"],
+    ],
+)
+def test_condition_that_cannot_be_parsed_is_refused(text):
+    with pytest.raises(KafkaError, match=r"not understood at: .* only && joins"):
+        Condition(text, Place.FIELD).check()
+
+
+@pytest.mark.parametrize("text", ["a=1 || b=2", "a=1 AND b=2", "a='x'", "(a=1 || b=2)", "paid AND total>5"])
+def test_wrong_condition_without_a_place_is_searched_as_text_and_says_so(text):
+    assert "only searched as a text" in Condition(text).check()[0]
+    assert finds(text, Place.ANYWHERE, value=f"log: {text}".encode())
+
+
+@pytest.mark.parametrize(
+    ("name", "wanted", "value"),
+    [
+        ("title", "War and Peace", "War and Peace"),
+        ("first name", "O'Neil", "O'Neil"),
+        ("url", "https://shop/?a=1&b=2", "https://shop/?a=1&b=2"),
+        ("token", "YQ==", "YQ=="),
+        ("code", '"a && b || c=1"', "a && b || c=1"),
+        ("size", '5"', '5"'),
+        ("empty", "", ""),
+        ("list", "[1.5, 2]", [1.5, 2]),
+        ("none", "null", None),
+    ],
+)
+def test_unusual_value_is_no_mistake(name, wanted, value):
+    text = f"{name}={wanted} && id=1"
+
+    assert Condition(text, Place.FIELD).check() == []
+    assert finds(text, Place.FIELD, value=json.dumps({name: value, "id": 1}).encode())
+
+
+@pytest.mark.parametrize(
+    ("shown", "value", "other"),
+    [
+        ('"a": 1, "b"', b'{"a":1,"b":2}', b'{"a":2,"b":1}'),
+        ("ff 00", b"\x01\xff\x00", b"\x00\xff"),
+        ("41", b"\0A", b"A"),
+    ],
+)
+def test_text_is_found_as_the_list_shows_it(shown, value, other):
+    assert [finds(shown, Place.VALUE, value=each) for each in (value, other)] == [True, False]
 
 
 @pytest.mark.parametrize(("text", "reason"), [("(", "invalid regular expression"), ("a{9999}", "the limit is")])

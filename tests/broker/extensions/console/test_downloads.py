@@ -96,7 +96,7 @@ def test_found_messages_are_downloaded(node: ThreadNode, console: ConsoleClient)
     rows = list(csv.DictReader(io.StringIO(console.page(f"{address}&type=csv").removeprefix("\ufeff"))))
 
     assert [line["value"] for line in lines] == ["=1+1 wanted", f"wanted {long_value}"]
-    assert [row["value"] for row in rows] == [f"wanted {long_value}", "'=1+1 wanted"]
+    assert [row["value"] for row in rows] == ["'=1+1 wanted", f"wanted {long_value}"]
 
     producer.produce("exported", value=json.dumps({"wanted": numbers}, separators=(",", ":")))
     assert producer.flush(TIMEOUT_S) == 0

@@ -1,0 +1,85 @@
+"""Reads long ranges of a topic, for downloads and duplicates. It waits for quotas and for new leaders."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from http import HTTPStatus
+from typing import TypeVar
+
+from millstream.broker.event_loop.background import growing_pause_s
+from millstream.broker.extensions.console.gateway.quotas import Usage
+from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.extensions.console.messages.found_records import Fetched
+from millstream.broker.extensions.console.messages.topic_client import TopicClient
+from millstream.broker.metadata import TopicImage
+from millstream.broker.network.http import HttpError
+from millstream.broker.partition import IsolationLevel
+from millstream.protocol.messages.list_offsets import EARLIEST
+from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE
+
+# How often a step is tried while leaders move, with growing pauses.
+ATTEMPTS_MAX = 10
+PAUSE_S, PAUSE_S_MAX = 0.2, 5.0
+
+T = TypeVar("T")
+
+
+class TopicReader:
+    """The methods raise HttpError if the topic stays unreadable. Close the reader after use."""
+
+    def __init__(self, visitor: Visitor, topic: TopicImage, isolation: IsolationLevel) -> None:
+        self._visitor = visitor
+        self._isolation = isolation
+        self._client = TopicClient(topic, visitor.connect)
+
+    def close(self) -> None:
+        self._client.close()
+
+    async def offsets(
+        self, partitions: Sequence[int], timestamp: int, attempts_max: int = ATTEMPTS_MAX
+    ) -> dict[int, int]:
+        """Like `TopicClient.offsets`, with every partition."""
+
+        async def ask(client: TopicClient) -> dict[int, int] | None:
+            found = await client.offsets(partitions, timestamp, self._isolation)
+            return found if len(found) == len(partitions) else None
+
+        return await self.retry(ask, attempts_max)
+
+    async def fetch(self, partition: int, offset: int, end: int) -> tuple[int, Fetched]:
+        """Batches from `offset` on, or from the first offset that retention has left. Returns that offset, too."""
+
+        async def fetch(client: TopicClient) -> tuple[int, Fetched] | None:
+            await self._visitor.wait_for_quota(Usage.READING)
+            first, fetched = offset, await client.fetch(partition, offset)
+            if fetched is None:
+                first = max(offset, (await client.offsets([partition], EARLIEST)).get(partition, offset))
+                if first >= end:
+                    return end, Fetched(b"")
+                if first > offset:
+                    fetched = await client.fetch(partition, first)
+            # Just after an election, the new leader's high watermark can be lower than the former leader's. The
+            # partition then seems to end here, or its transactions seem to be open.
+            if fetched is None or len(fetched.data) < RECORD_BATCH_HEADER_SIZE:
+                return None
+            is_early = fetched.aborted is None and self._isolation is IsolationLevel.READ_COMMITTED
+            return None if is_early else (first, fetched)
+
+        return await self.retry(fetch)
+
+    async def retry(self, step: Callable[[TopicClient], Awaitable[T | None]], attempts_max: int = ATTEMPTS_MAX) -> T:
+        """Run `step` with a client for the topic until its result is not None, and return that."""
+        for attempt in range(attempts_max):
+            if attempt:
+                await asyncio.sleep(growing_pause_s(attempt, PAUSE_S, PAUSE_S_MAX))
+            topic = self._visitor.view.topic_with_id(self._client.topic.topic_id)
+            if topic is None:
+                raise HttpError(HTTPStatus.NOT_FOUND, "a topic was deleted")
+            if self._client.topic is not topic or self._client.notes:  # leaders have changed, or one did not answer
+                self._client.close()
+                self._client = TopicClient(topic, self._visitor.connect)
+            if (result := await step(self._client)) is not None:
+                return result
+        reason = " ".join(self._client.notes).rstrip(".") or "the last messages cannot be read"
+        raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason)
