@@ -8,12 +8,13 @@ is removed, and UTF-16 becomes UTF-8.
 | blank lines at the end, or between lines of JSON | they are skipped, with a warning |
 | a value of JSON that takes several lines | it is one record, or one for each item of a list, with a warning |
 | comments before or between such values | they are skipped |
-| such a value after other text | each line is a record, with a warning |
-| a wrapped value after values of one line each, in a file of JSON | each line is a record, with a warning |
+| such a value after other text | it is refused |
+| in a file of JSON: a wrapped value after values of one line each, or only a list of objects | it is refused |
 | a row of a .csv or .tsv file with a line break in a quoted cell | it is one record, with a warning |
+| a quoted cell that is not closed | it is refused |
 
-Each line of standard input is a record, as with Kafka's console producer. So is each line of a file that is read
-without `LineChecks`.
+Each line of standard input is a record, unless the input begins with indented JSON, which is refused. Without
+`LineChecks`, each line is a record.
 """
 
 from __future__ import annotations
@@ -93,6 +94,18 @@ _NO_TEXT = {
 Chunk = tuple[Sequence[bytes | None], int]
 
 
+class InvalidLine(ClientError):
+    """The line `number` of a file cannot be a record."""
+
+    def __init__(self, number: int, reason: str) -> None:
+        super().__init__(reason)
+        self.number = number
+
+
+def _raise(error: InvalidLine) -> None:
+    raise error
+
+
 @dataclass(frozen=True, slots=True)
 class LineChecks:
     """Turns on the checks for lines that are not meant as records.
@@ -109,6 +122,11 @@ class LineChecks:
     joins_json: bool = True
     # Whether each record is an object of JSON. Then a list stands for its items, even if it takes only one line.
     needs_objects: bool = False
+    # Called before lines that would be wrong records. If it returns, they are records.
+    refuse: Callable[[InvalidLine], None] = _raise
+
+    def doubt(self, number: int, reason: str) -> None:
+        self.refuse(InvalidLine(number, self.with_escape(reason)))
 
     def with_escape(self, sentence: str) -> str:
         return f"{sentence}. If each line is meant as a record, {self.escape}"
@@ -133,7 +151,7 @@ def read_lines(
     """Read a file or standard input. Yields lines as soon as they are complete.
 
     The last line does not need a newline. `limit` is called at the first line that is unusually long.
-    Raises InvalidRecord, which is about the next line, or ClientError if the file cannot be read."""
+    Raises InvalidLine, InvalidRecord, which is about the next line, or ClientError if the file cannot be read."""
     return _lines_of(_blocks(file), file, checks, limit)
 
 
@@ -143,14 +161,16 @@ def _lines_of(
     chunks = _split(blocks, file, cache(limit), checks)
     if checks is None:
         return chunks
-    records = chunks if file is None else _records_of_file(_with_next_line(chunks), file, checks)
-    if file is not None and file.lower().endswith(".json") and not checks.has_schema:
-        records = _warning_of_list(records, file, checks)
-    if file is not None and file.lower().endswith((".csv", ".tsv")):
+    if file is None:
+        return _warning_of_rows(_refusing_indented_start(chunks, checks), "standard input", checks)
+    records = _records_of_file(_with_next_line(chunks), file, checks)
+    if file.lower().endswith(".json") and not checks.has_schema:
+        records = _refusing_list(records, checks)
+    if file.lower().endswith((".csv", ".tsv")):
         return _CsvRows(file, checks).joined(records)
-    if file is not None and checks.joins_json:
-        records = _warning_of_fragments(records, file, checks)
-    return _warning_of_rows(records, file or "standard input", checks)
+    if checks.joins_json:
+        records = _refusing_fragments(records, file, checks)
+    return _warning_of_rows(records, file, checks)
 
 
 def read_numbered_lines(file: str, checks: LineChecks | None, bytes_max: int) -> Iterator[tuple[int, bytes]]:
@@ -183,14 +203,6 @@ def _numbered(chunks: Iterator[Chunk]) -> Iterator[tuple[int, bytes]]:
                 number += 1
     except InvalidRecord as error:
         raise InvalidLine(number, str(error)) from None
-
-
-class InvalidLine(ClientError):
-    """The line `number` of a file cannot be a record."""
-
-    def __init__(self, number: int, reason: str) -> None:
-        super().__init__(reason)
-        self.number = number
 
 
 class _CsvRows:
@@ -227,52 +239,64 @@ class _CsvRows:
     def _close(self) -> list[bytes | None]:
         lines, self._open, self._open_bytes = self._open, [], 0
         row = b"\n".join([line or b"" for line in lines])
-        finding = "a quoted cell is not closed, so each of its lines is a record"
-        if _are_whole_rows(row, self._first_row):
+        number = self._number - len(lines) + 1
+        if len(lines) == 1 or _are_whole_rows(row, self._first_row):
             finding = "stray quotation marks do not join complete rows, so each line is a record"
         elif _ROW.fullmatch(row):
             finding = "a quoted cell has a line break, so the lines of its row are one record"
             lines = [row, *[None] * (len(lines) - 1)]
+        else:
+            self._checks.doubt(number, "a quoted cell is not closed")
+            return lines
         if finding not in self._warned:
             self._warned.add(finding)
-            self._checks.warn(
-                self._checks.with_escape(f"{self._file}, line {self._number - len(lines) + 1}: {finding}")
-            )
+            self._checks.warn(self._checks.with_escape(f"{self._file}, line {number}: {finding}"))
         return lines
 
 
-def _warning_of_list(chunks: Iterator[Chunk], file: str, checks: LineChecks) -> Iterator[Chunk]:
-    """Pass the chunks on, and warn if their only record is a list of objects."""
-    first_two: list[tuple[int, bytes]] = []
+def _refusing_indented_start(chunks: Iterator[tuple[list[bytes], int]], checks: LineChecks) -> Iterator[Chunk]:
+    """Later lines are not checked: a log that is followed can have anything in it, and must not stop."""
+    for lines, size in islice(chunks, 1):
+        if checks.joins_json and _json_lines(lines) > 1:
+            checks.doubt(1, f"the JSON takes several lines, but {ONE_LINE_EACH}")
+        yield lines, size
+    yield from chunks
+
+
+def _refusing_list(chunks: Iterator[Chunk], checks: LineChecks) -> Iterator[Chunk]:
+    """Pass the chunks on, unless their only record is a list of objects. With indentation, it would be its items."""
+    held: list[Chunk] = []
+    records: list[tuple[int, bytes]] = []
     count = 0
     for lines, size in chunks:
-        yield lines, size
-        if len(first_two) < 2:
-            first_two += [(number, line) for number, line in enumerate(lines, count + 1) if line][:2]
+        records += islice(((number, line) for number, line in enumerate(lines, count + 1) if line), 2)
         count += len(lines)
-    if len(first_two) == 1 and _LIST_OF_OBJECTS.match(first_two[0][1]):
-        checks.warn(
-            checks.with_escape(f"{file}, line {first_two[0][0]}: the whole list is one record: {ONE_LINE_EACH}")
-        )
+        if not records:
+            yield lines, size
+            continue
+        held.append((lines, size))
+        if len(records) > 1 or not _LIST_OF_OBJECTS.match(records[0][1]):
+            break
+    else:
+        if records:
+            checks.doubt(records[0][0], f"the whole list would be one record, but {ONE_LINE_EACH}")
+    yield from chain(held, chunks)
 
 
-def _warning_of_fragments(chunks: Iterator[Chunk], file: str, checks: LineChecks) -> Iterator[Chunk]:
-    """Pass the chunks on, and warn of the first value of JSON whose lines have become separate records."""
+def _refusing_fragments(chunks: Iterator[Chunk], file: str, checks: LineChecks) -> Iterator[Chunk]:
+    """Pass the chunks on, up to one in which the lines of a value of JSON would become separate records."""
     count, last = 0, b""
     for lines, size in chunks:
-        yield lines, size
         text = b"\n".join([last, *[line or b"" for line in lines]])
         if found := _JSON_FRAGMENT.search(text):
-            number = count + text.count(b"\n", 0, found.start())
-            finding = "each line of the indented JSON became a record. To keep it whole, remove the text around it"
-            checks.warn(checks.with_escape(f"{file}, line {number}: {finding}"))
-            break
-        if file.lower().endswith(_JSON_SUFFIXES) and (first := next(filter(_is_unfinished_json, lines), None)):
-            finding = "the JSON does not end in this line, but each line became a record. `jq -c .` joins such lines"
-            checks.warn(checks.with_escape(f"{file}, line {count + lines.index(first) + 1}: {finding}"))
-            break
+            reason = "each line of the indented JSON would be a record. To keep it whole, remove the text around it"
+            checks.doubt(count + text.count(b"\n", 0, found.start()), reason)
+        elif file.lower().endswith(_JSON_SUFFIXES) and (first := next(filter(_is_unfinished_json, lines), None)):
+            checks.doubt(
+                count + lines.index(first) + 1, "the JSON does not end in this line. `jq -c .` joins such lines"
+            )
+        yield lines, size
         count, last = count + len(lines), text[-1:].strip()
-    yield from chunks
 
 
 def _is_unfinished_json(line: bytes | None) -> bool:
@@ -310,12 +334,12 @@ def _opens_cell(line: bytes | None) -> bool:
 def _are_whole_rows(text: bytes, first_row: bytes) -> bool:
     """Whether each line has the tabs of a whole row, and the only quoted cell would enclose some of them.
 
-    Databases export TSV without quoting, so two stray quotation marks can seem to enclose several rows."""
+    Databases export TSV without quoting, so stray quotation marks can seem to enclose several rows."""
     counts = {line.count(b"\t") for line in text.split(b"\n")}
     if first_row:
         counts.add(b"".join(first_row.split(b'"')[::2]).count(b"\t"))
     parts = text.split(b'"')
-    return len(counts) == 1 and len(parts) == 3 and b"\t" in parts[1]
+    return len(counts) == 1 and len(parts) in (2, 3) and b"\t" in parts[1]
 
 
 def _with_next_line(chunks: Iterator[tuple[list[bytes], int]]) -> Iterator[tuple[list[bytes], int]]:
@@ -494,7 +518,7 @@ def _split(
     parts: list[bytes] = []
     size = 0
     has_one_line = True
-    for data, read_bytes in _without_mark(blocks, file, checks):
+    for data, read_bytes in _without_mark(blocks, checks):
         end, *others = data.split(b"\n")
         parts.append(end)
         size += len(end)
@@ -516,7 +540,7 @@ def _split(
         yield [last.removesuffix(b"\r")], 0
 
 
-def _without_mark(blocks: Iterator[bytes], file: str | None, checks: LineChecks | None) -> Iterator[tuple[bytes, int]]:
+def _without_mark(blocks: Iterator[bytes], checks: LineChecks | None) -> Iterator[tuple[bytes, int]]:
     """Yield (chunk, bytes read) for a file, without its byte order mark. UTF-16 is converted to UTF-8."""
     data = next(blocks, b"")
     for beginning, kind in _NO_TEXT.items():
@@ -527,10 +551,15 @@ def _without_mark(blocks: Iterator[bytes], file: str | None, checks: LineChecks 
     if encoding == "utf-8":
         yield from chunks
         return
-    decoder, is_damaged = codecs.getincrementaldecoder(encoding)("replace"), False
-    for data, size in chunks:
-        text = decoder.decode(data)
-        is_damaged |= "\N{REPLACEMENT CHARACTER}" in text
+    decoder, number = codecs.getincrementaldecoder(encoding)("strict" if checks else "replace"), 1
+    for data, size in chain(chunks, [(b"", 0)] if checks else []):
+        try:
+            text = decoder.decode(data, final=not size)
+        except UnicodeDecodeError:
+            decoder.errors = "replace"
+            text = decoder.decode(data) if size else ""
+            assert checks is not None
+            number += text.count("\n", 0, text.find("\N{REPLACEMENT CHARACTER}"))
+            checks.refuse(InvalidLine(number, f"it has damaged characters of {encoding.upper()}: save it as UTF-8"))
+        number += text.count("\n")
         yield text.encode("utf-8", "replace"), size
-    if checks and (is_damaged or decoder.decode(b"", final=True)):
-        checks.warn(f"{file or 'standard input'} has damaged characters in its {encoding.upper()}: save it as UTF-8")

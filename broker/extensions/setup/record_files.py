@@ -27,6 +27,7 @@ FILE_BYTES_MAX = 64 * 1024 * 1024
 RECORDS_MAX = 1_000_000
 MESSAGE_BYTES_DEFAULT = 1024 * 1024
 _SCHEMA_ADVICE = {side: f"add the subject TOPIC-{side} to `schemas`" for side in SIDES}
+_ESCAPE = f"put {AS_WRITTEN} before the file's name"
 
 Settings = Mapping[str, str | None]
 
@@ -122,8 +123,8 @@ def read_records(
     now_ms, size_bytes = time.time_ns() // 1_000_000, 0
     rules, refusal = _TopicRules(settings, now_ms), None
     warnings: list[str] = []
-    wrong_values: list[str] = []
-    for number, line, given in _parsed(file, encoders, partitions, warnings.append, wrong_values.append):
+    wrong_lines: list[SetupError] = []
+    for number, line, given in _parsed(file, encoders, partitions, warnings.append, wrong_lines.append):
         partition = given.partition
         if partition is None and given.key is not None:
             partition = (file.partitioner or Partitioner.JAVA).partition_of(given.key, partitions)
@@ -131,15 +132,16 @@ def read_records(
             partition = size_bytes // BATCH_BYTES % partitions
         timestamp = now_ms if given.timestamp is None else given.timestamp
         record = Record(0, timestamp, given.key, given.value, list(given.headers))
-        if refusal is None and (problem := wrong_values[0] if wrong_values else rules.problem(record)):
+        refusal = refusal or next(iter(wrong_lines), None)
+        wrong_lines.clear()
+        if refusal is None and (problem := rules.problem(record)):
             refusal = SetupError(Place(file.path, number), problem)
-        wrong_values.clear()
         if into is not None:
             into[partition].append(record)
         counts[partition] += 1
         digest.update(b"%d %b\n" % (partition, line))
         size_bytes += len(line)
-    return FileSummary(file.path, counts, digest.digest(), refusal, warnings)
+    return FileSummary(file.path, counts, digest.digest(), refusal or next(iter(wrong_lines), None), warnings)
 
 
 def check_lines(file: RecordsFile, encoders: Encoders, partitions: int) -> list[str]:
@@ -151,7 +153,11 @@ def check_lines(file: RecordsFile, encoders: Encoders, partitions: int) -> list[
 
 
 def _parsed(
-    file: RecordsFile, encoders: Encoders, partitions: int, warn: Callable[[str], None], refuse: Callable[[str], None]
+    file: RecordsFile,
+    encoders: Encoders,
+    partitions: int,
+    warn: Callable[[str], None],
+    refuse: Callable[[SetupError], None],
 ) -> Iterator[tuple[int, bytes, InputRecord]]:
     """Yield (line number, line, record) for each record of the file."""
     number, line, count, size_bytes = 0, b"", 0, 0
@@ -161,17 +167,19 @@ def _parsed(
         tombstones=False,
         encoders=encoders,
         warn=lambda sentence: warn(f"{Place(file.path, number)}: {sentence}"),
-        refuse=refuse,
+        refuse=lambda reason: refuse(SetupError(Place(file.path, number), reason)),
         schema_advice=_SCHEMA_ADVICE,
+        escape=None if file.is_as_written else _ESCAPE,
     )
     checks = (
         None
         if file.is_as_written
         else LineChecks(
-            f"put {AS_WRITTEN} before the file's name",
+            _ESCAPE,
             warn,
             has_schema=encoders.value is not None,
             needs_objects=file.format is InputFormat.JSON,
+            refuse=lambda error: refuse(SetupError(Place(file.path, error.number), str(error))),
         )
     )
     try:

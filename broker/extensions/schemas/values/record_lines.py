@@ -16,7 +16,7 @@ from millstream.broker.client.number_types import NumberType
 from millstream.broker.client.producer import InvalidRecord
 from millstream.broker.client.record_objects import original_of, plain_field
 from millstream.broker.config.text_files import parse_json
-from millstream.broker.extensions.schemas.values.doubts import Doubt, DoubtReport, raise_refusal
+from millstream.broker.extensions.schemas.values.doubts import DoubtReport, raise_refusal
 from millstream.broker.extensions.schemas.values.framing import SIDES, Side, framed, schema_header, with_schema_header
 from millstream.broker.text import unescaped
 from millstream.broker.times import looks_like_seconds
@@ -33,6 +33,7 @@ OTHER_FIELDS = {
     "partition_count",
     *(f"{side}_{name}" for side in SIDES for name in ("schema", "is_encoded_null", "number_type", "original")),
 }
+_KNOWN_FIELDS = FIELDS | OTHER_FIELDS
 # The fields of `kcat -J`, with our names. Those without one are not a part of the record.
 KCAT_FIELDS = {
     **{name: name for name in ("topic", "partition", "offset", "key", "headers")},
@@ -43,7 +44,7 @@ KCAT_FIELDS = {
     "tstype": None,
     "broker": None,
 }
-# Warnings name so many unknown fields, each with so many characters.
+# A refusal names so many unknown fields, each with so many characters.
 UNKNOWN_FIELDS_MAX, NAME_LENGTH_MAX = 10, 50
 CSV_COLUMNS = ("partition", "offset", "time", "key", "value", "headers")
 _CSV_HEADING = ",".join(CSV_COLUMNS).encode()
@@ -87,6 +88,7 @@ class _Writing(NamedTuple):
     encoder: Encoder | None
     report: DoubtReport
     advice: str
+    doubt: Callable[[str], None]
 
 
 def line_parser(
@@ -99,17 +101,27 @@ def line_parser(
     warn: Callable[[str], None] = lambda sentence: None,
     refuse: Callable[[str], None] = raise_refusal,
     schema_advice: Mapping[Side, str] = _SCHEMA_OPTIONS,
+    escape: str | None = "add --as-written",
 ) -> LineParser:
     """Return a function that parses one line into a record.
 
     With `tombstones`, an empty value becomes null. Without `key_separator`, every record gets `key` as its key. These
     three arguments do not apply to JSON input. `warn` gets a sentence about what the records lose.
 
-    `refuse` gets the reason why a schema would store a wrong value. If it returns, the record has that value."""
-    keys = _Writing(encoders.key, DoubtReport("key", warn, refuse), schema_advice["key"])
-    values = _Writing(encoders.value, DoubtReport("value", warn, refuse), schema_advice["value"])
+    `refuse` gets the reason why a schema would store a wrong value, or why a line would lose its form. If it returns,
+    the record is written like that. `escape` tells the user how to accept such a line, and is None if the user has."""
+
+    def doubt(reason: str) -> None:
+        if escape is not None:
+            try:
+                refuse(f"{reason}. If that is meant, {escape}")
+            except ValueError as error:
+                raise InvalidRecord(str(error)) from None
+
+    keys = _Writing(encoders.key, DoubtReport("key", warn, refuse), schema_advice["key"], doubt)
+    values = _Writing(encoders.value, DoubtReport("value", warn, refuse), schema_advice["value"], doubt)
     if kind is InputFormat.JSON:
-        return partial(_parse_record, keys, values, partial(_warn_of_unknown, warn, FIELDS | OTHER_FIELDS))
+        return partial(_parse_record, keys, values, doubt)
     typed, meant = (None, None) if key_separator is None else separator_forms(key_separator)
     warn_once = cache(warn)
     fixed_key = None if key is None else key.encode("utf-8", "surrogateescape")
@@ -119,7 +131,7 @@ def line_parser(
         nonlocal is_first
         if is_first:
             is_first = False
-            _warn_of_export(warn, line)
+            _check_export(doubt, line)
         separator = meant
         # Earlier releases knew no escapes in a separator. Lines that were made for them keep their keys.
         if typed != meant and typed and meant and typed in line.partition(meant)[0]:
@@ -132,7 +144,7 @@ def line_parser(
             return None
         own_key, value = _split(line, separator)
         if own_key and own_key[0] in b'{"' and _is_cut(own_key):
-            warn_once("a key ends inside JSON or quotation marks, at the first separator: choose another separator")
+            doubt("the key would end inside JSON or quotation marks, at the first separator: choose another separator")
         key_bytes = _encoded(keys, fixed_key if separator is None else own_key)
         return InputRecord(key_bytes, None if tombstones and not value else _encoded(values, value))
 
@@ -152,25 +164,14 @@ def is_exported(line: bytes) -> bool:
         return False
     if not isinstance(fields, dict) or not fields.keys() >= {"topic", "partition", "offset"}:
         return False
-    return _is_of_kcat(fields) or {"timestamp", "headers"} <= fields.keys() <= FIELDS | OTHER_FIELDS
+    return _is_of_kcat(fields) or {"timestamp", "headers"} <= fields.keys() <= _KNOWN_FIELDS
 
 
-def _warn_of_export(warn: Callable[[str], None], line: bytes) -> None:
+def _check_export(doubt: Callable[[str], None], line: bytes) -> None:
     if is_exported(line):
-        warn("the lines are exported records, but each becomes a value. The format json keeps their keys and headers")
+        doubt("it is an exported record, but would become a value. The format json keeps its key and headers")
     elif line.replace(b'"', b"") == _CSV_HEADING:
-        warn("each row of this CSV download becomes a value. To keep keys and headers, download JSON lines")
-
-
-def _warn_of_unknown(warn: Callable[[str], None], known: set[str], fields: dict[str, Any]) -> None:
-    """Name the fields that are not `known`, and add them to it."""
-    if fields.keys() <= known:
-        return
-    room = len(FIELDS) + len(OTHER_FIELDS) + UNKNOWN_FIELDS_MAX - len(known)
-    if new := [name for name in fields if name not in known][:room]:
-        known.update(new)
-        names = ", ".join([json.dumps(name[:NAME_LENGTH_MAX]) for name in new])
-        warn(f"unknown fields are left out of the records: {names}. The format value stores each line whole")
+        doubt("each row of this CSV download would become a value. To keep keys and headers, download JSON lines")
 
 
 def _has_text_values(encoders: Encoders) -> bool:
@@ -208,9 +209,7 @@ def _encoded(writing: _Writing, data: bytes | None) -> bytes | None:
         raise InvalidRecord(str(error)) from None
 
 
-def _parse_record(
-    keys: _Writing, values: _Writing, check_unknown: Callable[[dict[str, Any]], None], line: bytes
-) -> InputRecord | None:
+def _parse_record(keys: _Writing, values: _Writing, doubt: Callable[[str], None], line: bytes) -> InputRecord | None:
     line = line.removeprefix(codecs.BOM_UTF8)  # concatenated files can have a byte order mark in any line
     if not line.strip():
         return None
@@ -222,8 +221,8 @@ def _parse_record(
             fields = _from_kcat(fields)
         if not isinstance(fields, dict) or not fields.keys() & {"value", "value_base64"}:
             raise ValueError('it needs the field "value" or "value_base64"')
-        _check_names(fields)
-        check_unknown(fields)
+        if not fields.keys() <= _KNOWN_FIELDS:
+            _check_names(fields, doubt)
         headers = _headers(fields.get("headers") or [])
         key, headers = _side(fields, keys, headers)
         value, headers = _side(fields, values, headers)
@@ -278,13 +277,14 @@ def _headers(headers: Any) -> list[Header]:
     return [(each["key"], _bytes(each, "value")) for each in headers]
 
 
-def _check_names(fields: dict[str, Any]) -> None:
-    """Raises ValueError for a known field with capitals.
-
-    Other fields only get a warning, but "Key" would write a record without a key."""
-    for name in fields:
-        if name not in FIELDS and name.lower() in FIELDS:
+def _check_names(fields: dict[str, Any], doubt: Callable[[str], None]) -> None:
+    """Refuse unknown fields. A known field with capitals is never meant: "Key" would write a record without a key."""
+    unknown = [name for name in fields if name not in _KNOWN_FIELDS]
+    for name in unknown:
+        if name.lower() in FIELDS:
             raise ValueError(f'"{name}" must be written "{name.lower()}"')
+    names = ", ".join([json.dumps(name[:NAME_LENGTH_MAX]) for name in unknown[:UNKNOWN_FIELDS_MAX]])
+    doubt(f"unknown fields would be left out of the record: {names}. The format value stores each line whole")
 
 
 def _side(fields: dict[str, Any], writing: _Writing, headers: list[Header]) -> tuple[bytes | None, list[Header]]:
@@ -311,7 +311,7 @@ def _side(fields: dict[str, Any], writing: _Writing, headers: list[Header]) -> t
             decoded = f"was decoded with the schema {read_with}"
             if not isinstance(value, str):
                 raise InvalidRecord(f"its {side} {decoded}, and needs a schema again: {writing.advice}")
-            writing.report.add(Doubt(f"{decoded}, but is written as plain text: {writing.advice}"))
+            writing.doubt(f"its {side} {decoded}, but would be written as plain text: {writing.advice}")
         return _bytes(fields, side), headers
     if type(read_with) is not int:
         read_with = None

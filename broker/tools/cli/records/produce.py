@@ -47,6 +47,7 @@ from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.produce import ACKS_ALL
 from millstream.protocol.records import Compression
 
+AS_WRITTEN = "add --as-written"
 MESSAGE_BYTES_DEFAULT = 1024 * 1024
 # An input line may be this many times longer than max.message.bytes, because a JSON escape takes six bytes.
 LINE_FACTOR = 6
@@ -164,7 +165,7 @@ def produce(
     ] = 0,
     as_written: Annotated[
         bool,
-        typer.Option("--as-written", help="Take each line as a record: also a blank one, or a part of JSON or CSV."),
+        typer.Option("--as-written", help="Write each line, even if it is blank or looks like a mistake."),
     ] = False,
     accept_loss: Annotated[
         bool, typer.Option("--accept-loss", help="Also write records that are so old that retention deletes them.")
@@ -210,6 +211,7 @@ def produce(
         key=key,
         tombstones=tombstones,
         like_kcat=like_kcat,
+        escape=None if as_written or like_kcat or current_tool() else AS_WRITTEN,
         warn=lambda sentence: warn(f"{sentence} (first in line {lines.line_number})"),
     )
     if console_properties:
@@ -219,16 +221,7 @@ def produce(
                 param_hint="parse.headers, null.marker and ignore.error",
             )
         parse = ConsoleReader(Properties(dict(parse_pairs(console_properties, option="--reader-property"))))
-    keeps_blank = tombstones or (encoders.value is not None and encoders.value.is_for_text)
-    checks: LineChecks | None = LineChecks(
-        "add --as-written",
-        warn,
-        keeps_blank,
-        has_schema=encoders.value is not None,
-        joins_json=not like_kcat,
-        needs_objects=format is InputFormat.JSON,
-    )
-    checks = None if as_written else checks
+    checks = None if as_written else _line_checks(format, encoders, tombstones=tombstones, like_kcat=like_kcat)
     started_s = time.monotonic()
     with needing(client, "WRITE", topic, ["--producer", "--topic", topic]):
         _require_topic(client, topic)
@@ -252,7 +245,7 @@ def produce(
             chunks = whole_files(value_file, limit()) if value_file else read_lines(file, checks, limit)
             return chunks if retention is None else within_retention(chunks, retention, skip_lines)
 
-        if file is not None and os.path.isfile(file):
+        if file is not None and os.path.isfile(file) and not like_kcat and not current_tool():
             lines.check(read(checks and replace(checks, warn=lambda sentence: None)))
         with progress_bar("Producing", total=os.path.getsize(file) if file else None) as advance:
             lines.write(read(checks), advance)
@@ -265,6 +258,20 @@ def produce(
         f"{'Produced' if is_confirmed else 'Sent'} {counted(count, 'record')} to {topic}.",
         as_json=as_json,
     )
+
+
+def _line_checks(format: InputFormat, encoders: Encoders, *, tombstones: bool, like_kcat: bool) -> LineChecks:
+    checks = LineChecks(
+        AS_WRITTEN,
+        warn,
+        keeps_blank=tombstones or (encoders.value is not None and encoders.value.is_for_text),
+        has_schema=encoders.value is not None,
+        joins_json=not like_kcat,
+        needs_objects=format is InputFormat.JSON,
+    )
+    if like_kcat or current_tool():  # these tools write every line
+        return replace(checks, refuse=lambda error: warn(f"line {error.number}: {error}"))
+    return checks
 
 
 def _header(text: str) -> tuple[str, bytes]:

@@ -39,10 +39,13 @@ def input_parser(
     key: str | None,
     tombstones: bool,
     like_kcat: bool,
+    escape: str | None,
     warn: Callable[[str], None],
 ) -> LineParser:
     warn_once = cache(warn)
-    parser = partial(line_parser, kind, tombstones=tombstones, encoders=encoders, key=key, warn=warn_once)
+    parser = partial(
+        line_parser, kind, tombstones=tombstones, encoders=encoders, key=key, warn=warn_once, escape=escape
+    )
     parse = parser(key_separator=typed_separator)
     if kind is InputFormat.JSON or not like_kcat:
         return parse

@@ -61,7 +61,8 @@ def test_lines_of_json_are_read_however_they_were_saved(saved, content):
     "text", ["a\n\nb", "[INFO] a\n  b", "[1]\n[2]", '{"id":\n' + LINES * 2, "{\n" + LINES, "int f()\n{\n  g();\n}"]
 )
 def test_lines_that_only_resemble_indented_json_are_records(saved, text):
-    assert values(saved(text)) == text.encode().splitlines()
+    assert values(saved(text, "r.txt")) == text.encode().splitlines()
+    assert not refusal(saved(text, "r.txt"))
 
 
 @pytest.mark.parametrize("text", ["[    0.25] a\n\n[    0.50] b", "// a\n\nb"])
@@ -113,9 +114,8 @@ def test_comments_without_indented_json_are_records(saved, text):
         '-- log\n{\n  "id": 1\n}\n[17] started',
     ],
 )
-def test_lines_are_records_when_other_text_follows_commented_json(saved, text):
-    assert values(saved(text)) == text.encode().splitlines()
-    assert "line 2: each line of the indented JSON" in warnings(saved(text))[0]
+def test_commented_json_is_refused_when_other_text_follows(saved, text):
+    assert "line 2: each line of the indented JSON" in refusal(saved(text))
 
 
 @pytest.mark.parametrize("indent", [0, 2])
@@ -194,25 +194,17 @@ def warnings(file):
 @pytest.mark.parametrize(
     ("name", "text", "count", "warning"),
     [
-        ("r.json", json.dumps(ORDERS), 1, "line 1: the whole list is one record"),
         ("r.json", "{}\n\n\n{}\n\n", 2, "line 2: skipped 3 blank lines"),
         ("r.json", json.dumps(ORDERS, indent=2), 2, "line 1: the indented JSON became 2 records"),
         ("r.txt", "a\n\nb\n \n", 3, "line 4: skipped 1 blank line"),
-        ("r.json", "Result:\n" + json.dumps(ORDERS, indent=2), 9, "line 2: each line of the indented JSON"),
-        ("r.json", '{"id": 0}\n{"id": 1,\n "total": 5}\n{"id": 2}', 4, "line 2: the JSON does not end"),
-        ("r.json", '{"a": "\\"{"}\n[1] x\n{"a": {"b": 1}\n}', 4, "line 3: the JSON does not end"),
-        ("r.jsonl", '[0]\n["]",\n2]', 3, "line 2: the JSON does not end"),
-        ("r.txt", 'a\nb\norder = {\n  "id": 1}', 4, "line 3: each line of the indented JSON"),
-        ("r.md", '# Notes\n{\n  "id": 1\n}\nis an order', 5, "line 2: each line of the indented JSON"),
         ("r.CSV", 'a\n1,"b\nc"\n2,"d\ne"', 3, "line 2: a quoted cell has a line break"),
-        ("r.csv", '1,"a\n2,b\n', 2, "line 1: a quoted cell is not closed"),
-        ("r.csv", '1,"a\n2,"b\n', 2, "line 1: a quoted cell is not closed"),
         ("r.csv", '1, "a\nb" , c\n2, d\n', 2, "line 1: a quoted cell has a line break"),
         ("r.csv", '5" nail,"a\nb",7"\n2,c,d\n', 2, "line 1: a quoted cell has a line break"),
         ("r.tsv", '1\t"a\nb"\tc\n2\td\te\n', 2, "line 1: a quoted cell has a line break"),
         ("r.tsv", '1\t"big\n2\tnail 5"\n', 2, "line 1: stray quotation marks do not join complete rows"),
         ("r.tsv", '1\t"big\n2\t5" nail\n', 2, "line 1: stray quotation marks do not join complete rows"),
-        ("r.tsv", '1\t"big\n2\tnail\n', 2, "line 1: a quoted cell is not closed"),
+        ("r.tsv", '1\t"big\n2\tnail\n', 2, "line 1: stray quotation marks"),
+        ("r.csv", '1,a\n2,"b', 2, "line 2: stray quotation marks"),
         ("r.txt", 'a\n1\t"b\nc"\n', 3, "line 2: a quotation mark has no partner in this line"),
     ],
 )
@@ -223,11 +215,46 @@ def test_one_warning_names_the_line_when_records_may_not_be_as_meant(saved, name
     assert [each[: len(warning)] for each in warnings(file)] == [warning]
 
 
+def refusal(file):
+    """Seed data is refused only while its records are missing, so `values` still has them."""
+    return str(read_records(file, NO_SCHEMAS, 1, {}).refusal or "").removeprefix(f"{file.path}, ")
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "count", "reason"),
+    [
+        ("r.json", json.dumps(ORDERS), 1, "line 1: the whole list would be one record"),
+        ("r.json", "Result:\n" + json.dumps(ORDERS, indent=2), 9, "line 2: each line of the indented JSON"),
+        ("r.json", '{"id": 0}\n{"id": 1,\n "total": 5}\n{"id": 2}', 4, "line 2: the JSON does not end"),
+        ("r.json", '{"a": "\\"{"}\n[1] x\n{"a": {"b": 1}\n}', 4, "line 3: the JSON does not end"),
+        ("r.jsonl", '[0]\n["]",\n2]', 3, "line 2: the JSON does not end"),
+        ("r.txt", 'a\nb\norder = {\n  "id": 1}', 4, "line 3: each line of the indented JSON"),
+        ("r.md", '# Notes\n{\n  "id": 1\n}\nis an order', 5, "line 2: each line of the indented JSON"),
+        ("r.csv", '1,"a\n2,b\n', 2, "line 1: a quoted cell is not closed"),
+        ("r.csv", '1,"a\n2,"b\n', 2, "line 1: a quoted cell is not closed"),
+        ("r.txt", "a\n\ud800b\n".encode("utf-16", "surrogatepass"), 2, "line 2: it has damaged characters"),
+        ("r.txt", "a\nbc".encode("utf-16")[:-1], 2, "line 2: it has damaged characters"),
+    ],
+)
+def test_lines_that_would_be_wrong_records_are_refused(saved, name, text, count, reason):
+    file = saved(text, name)
+
+    assert refusal(file).startswith(reason)
+    with pytest.raises(BenchError, match=reason):
+        payload.read_lines(file.path)
+    assert not refusal(replace(file, is_as_written=True))
+    assert len(values(file)) == count
+
+
+def test_replacement_character_is_no_damage(saved):
+    assert not refusal(saved("\ufffd".encode("utf-16")))
+
+
 @pytest.mark.parametrize("name", ["r.csv", "r.jsonl"])
 @pytest.mark.parametrize("text", ['1,5" nail\n2,7"\n', '{"a":"\\"x,"}\n', '"a","b ""c"""\n', json.dumps(ORDERS)])
 def test_unusual_lines_get_no_warning(saved, name, text):
     assert values(saved(text, name)) == text.encode().splitlines()
-    assert not warnings(saved(text, name))
+    assert (warnings(saved(text, name)), refusal(saved(text, name))) == ([], "")
 
 
 @pytest.mark.parametrize("delimiter", ",;\t")

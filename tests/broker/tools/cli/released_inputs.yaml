@@ -1,10 +1,9 @@
-# Input that a release accepted, with the result that its author meant. Add entries, and change no result.
+# Input that a release accepted, with the result that its author meant. A result changes only if it is wrong.
 # `by` names the releases that gave this result, by number or date as in the changelog.
 # `warning` is a part of today's warning. Without it, there must be none.
 
 # A file's text and the values of its records, with `produce --file` and as first records.
 records:
-  list-in-one-line: {by: [2026-12-28], file: r.json, text: "[{\"a\": 1}, {\"a\": 2}]\n", values: ['[{"a": 1}, {"a": 2}]'], warning: one record}
   list-in-jsonl: {by: [2026-12-28, 0.5.0], file: r.jsonl, text: "[{}, {}]\n", values: ['[{}, {}]']}
   blank-in-text: {by: [2026-12-28, 0.5.0], file: r.txt, text: "a\n\nb\n", values: [a, '', b]}
   blank-in-json: {by: [0.5.0], file: r.txt, text: "{}\n\n{}\n", values: ['{}', '{}'], warning: 'line 2: skipped'}

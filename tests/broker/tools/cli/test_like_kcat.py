@@ -8,6 +8,7 @@ from contextlib import closing
 
 import pytest
 
+from millstream.broker.client.producer import InvalidRecord
 from millstream.broker.extensions.schemas.values.record_lines import NO_SCHEMAS, InputFormat, InputRecord, line_parser
 from millstream.broker.security.client_config import with_librdkafka_settings
 from millstream.broker.tools.cli.app import run
@@ -23,7 +24,7 @@ KCAT_LINE = (
 
 
 def parser(**options):
-    defaults = {"typed_separator": None, "key": None, "tombstones": False, "like_kcat": True}
+    defaults = {"typed_separator": None, "key": None, "tombstones": False, "like_kcat": True, "escape": None}
     return input_parser(InputFormat.VALUE, NO_SCHEMAS, warn=warn, **defaults | options)
 
 
@@ -55,21 +56,26 @@ def test_json_line_of_kcat_keeps_all_bytes():
 
 
 @pytest.mark.parametrize(
-    ("kind", "line", "expected"),
+    ("kind", "line", "reason"),
     [
-        ("json", b'{"sensor": "t1", "value": "21.5", "unit": "C"}', ['"sensor", "unit"']),
-        ("json", b'{"topic": "t", "offset": 1, "value": "a", "value_schema": 1}', ["written as plain text"]),
-        ("json", KCAT_LINE[:-1] + b',"note":1}', ['"note"']),
-        ("value", KCAT_LINE, ["The format json keeps their keys"]),
-        ("value", b'"partition","offset","time","key","value","headers"', ["download JSON lines"]),
-        ("value", b'{"topic": "t", "partition": 0, "offset": 1, "lag": 7}', []),
+        ("json", b'{"sensor": "t1", "value": "21.5", "unit": "C"}', '"sensor", "unit"'),
+        ("json", b'{"topic": "t", "offset": 1, "value": "a", "value_schema": 1}', "written as plain text"),
+        ("json", KCAT_LINE[:-1] + b',"note":1}', '"note"'),
+        ("value", KCAT_LINE, "The format json keeps its key"),
+        ("value", b'"partition","offset","time","key","value","headers"', "download JSON lines"),
     ],
 )
-def test_one_warning_names_what_the_records_lose(kind, line, expected):
-    warnings = []
-    parse = line_parser(InputFormat(kind), key_separator=None, tombstones=False, warn=warnings.append)
-    assert parse(line) == parse(line)
-    assert all(part in warning for part, warning in zip(expected, warnings, strict=True))
+def test_line_that_would_lose_something_is_refused_unless_it_is_meant(kind, line, reason):
+    with pytest.raises(InvalidRecord, match=f"{reason}.*--as-written"):
+        line_parser(InputFormat(kind), key_separator=None, tombstones=False)(line)
+
+    assert line_parser(InputFormat(kind), key_separator=None, tombstones=False, escape=None)(line)
+
+
+def test_line_that_only_resembles_an_export_is_a_value():
+    line = b'{"topic": "t", "partition": 0, "offset": 1, "lag": 7}'
+
+    assert line_parser(InputFormat.VALUE, key_separator=None, tombstones=False)(line) == InputRecord(None, line)
 
 
 @pytest.mark.slow

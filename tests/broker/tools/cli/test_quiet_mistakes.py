@@ -141,13 +141,12 @@ def test_apply_names_only_the_missing_option(command, tmp_path):
 def test_decoded_export_without_a_schema_names_the_option(node, command, console, topic, side, option):
     text, number = [json.dumps({"value": "a", side: each, f"{side}_schema": 7}) + "\n" for each in ("a", 1)]
 
-    warning = command("produce", topic, "-F", "json", lines=text * 2).err
-    refusal = command("produce", topic, "-F", "json", lines=number, code=1).err
+    for lines in (text, number):
+        assert f"--schema-registry, with {option}" in command("produce", topic, "-F", "json", lines=lines, code=1).err
+    assert f"{side}_format" in console.refusal(f"/topics/{topic}/lines", {"lines": text, "format": "json"})[1]
+    command("produce", topic, "-F", "json", "--as-written", lines=text)
 
-    assert warning.count("plain text") == 1
-    assert all(f"--schema-registry, with {option}" in each for each in (warning, refusal))
-    assert f"{side}_format" in console.warnings(f"/topics/{topic}/lines", lines=text, format="json")
-    assert node.read(topic) == "aaa"
+    assert node.read(topic) == "a"
 
 
 def test_copy_example_leaves_out_aborted_records(node, command):
@@ -163,7 +162,7 @@ def test_copy_example_leaves_out_aborted_records(node, command):
 
 
 @pytest.mark.parametrize(
-    ("lines", "warning"),
+    ("lines", "reason"),
     [
         ('{"id":1}:a\n' * 2, "choose another separator"),
         ('"a:b":c', "choose another separator"),
@@ -173,10 +172,10 @@ def test_copy_example_leaves_out_aborted_records(node, command):
         ("a:😀".encode("utf-16"), None),
     ],
 )
-def test_line_that_loses_its_form_gets_a_warning(command, topic, lines, warning):
-    said = command("produce", topic, "-K", ":", lines=lines).err
+def test_line_that_would_lose_its_form_is_refused(node, command, topic, lines, reason):
+    said = command("produce", topic, "-K", ":", lines=lines, code=int(bool(reason))).err
 
-    assert said.count(warning) == 1 if warning else "Warning" not in said
+    assert (reason in said and not node.end_offset(topic)) if reason else "Warning" not in said
 
 
 def test_misspelled_value_of_parse_key_is_named(command):

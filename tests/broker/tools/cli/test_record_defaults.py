@@ -220,3 +220,33 @@ def test_record_is_written_when_retention_keeps_it_or_its_loss_is_accepted(
     command(f"produce T --format json --file F {options}", lines)
 
     assert counts(node, topic) == [1]
+
+
+# --- lines that are not meant as records ---
+
+EXPORTED = '{"topic": "t", "partition": 0, "offset": 0, "timestamp": 1, "key": "k", "value": "a", "headers": []}\n'
+INDENTED = '{\n  "id": 1\n}\n'
+
+
+@pytest.mark.parametrize(
+    ("options", "lines"),
+    [("", EXPORTED), ("--file F", EXPORTED), ("", INDENTED), ("--file F", f"{'a' * 999}\n" * 600 + INDENTED)],
+    ids=["piped export", "export", "piped JSON", "JSON at the end of a large file"],
+)
+def test_nothing_is_written_when_lines_would_be_wrong_records(node, command, topic, options, lines):
+    said = command(f"produce T {options}", lines, code=1).err
+    assert ("Nothing was written" in said, counts(node, topic)) == (True, [0])
+
+    command(f"produce T {options} --as-written", lines)
+    assert counts(node, topic) == [lines.count("\n")]
+
+
+@pytest.mark.parametrize(
+    ("line", "lines"),
+    [("produce T", f"started\n{INDENTED}"), ("kafka-console-producer --topic T", INDENTED), ("-P -t T", EXPORTED)],
+    ids=["piped log", "Kafka's tool", "kcat"],
+)
+def test_each_line_of_a_log_or_of_another_tool_is_written(command, line, lines):
+    command(line, lines)
+
+    assert command("consume T").out == lines
