@@ -215,10 +215,11 @@ def _explained(client: Client, description: GroupDescription, rows: list[Row], u
 def _show_state(description: GroupDescription, rows: list[Row], queue: Queue | None, uncommitted: Uncommitted) -> None:
     state = "paused" if queue is not None and queue.is_paused else description.state
     is_known = bool(uncommitted) or any(row["lag"] is not None or row.get("end") is not None for row in rows)
+    lag = _total_lag(rows, uncommitted) if is_known else None
     show(
         f"{description.group}  {state}  {counted(len(description.members), 'member')}  "
         f"{description.assignor or 'no assignor'}  coordinator {description.coordinator}  "
-        f"lag {_total_lag(rows, uncommitted) if is_known else 'unknown'}"
+        f"lag {'unknown' if lag is None else lag}"
     )
 
 
@@ -269,7 +270,10 @@ def _show_uncommitted(group: GroupDescription, rows: list[Row], uncommitted: Unc
         say(start_text(is_shared=is_shared))
 
 
-def _total_lag(rows: list[Row], uncommitted: Uncommitted) -> int:
+def _total_lag(rows: list[Row], uncommitted: Uncommitted) -> int | None:
+    """None if a partition has no leader, so that the end of its records is unknown."""
+    if any(row.get("end", 0) is None for row in rows):
+        return None
     return sum(lag for row in rows if isinstance(lag := row["lag"], int)) + sum(map(len, uncommitted.values()))
 
 

@@ -37,6 +37,7 @@ def test_other_partitions_are_shown_when_one_has_no_leader(capfd: pytest.Capture
             (0, 0, 0),
         ]
         assert [each["kind"] for each in described["causes"]] == ["no_leader"]
+        assert described["lag"] is None
 
         assert run(["transactions", "find-hanging", "orders", *address]) == 0
         assert "Left out 1 partition without a leader" in capfd.readouterr().err
