@@ -124,6 +124,8 @@ class LineChecks:
     needs_objects: bool = False
     # Called before lines that would be wrong records. If it returns, they are records.
     refuse: Callable[[InvalidLine], None] = _raise
+    # Whether the file was read before. The search for fragments is the slowest check, so it is not repeated.
+    is_checked: bool = False
 
     def doubt(self, number: int, reason: str) -> None:
         self.refuse(InvalidLine(number, self.with_escape(reason)))
@@ -168,7 +170,7 @@ def _lines_of(
         records = _refusing_list(records, checks)
     if file.lower().endswith((".csv", ".tsv")):
         return _CsvRows(file, checks).joined(records)
-    if checks.joins_json:
+    if checks.joins_json and not checks.is_checked:
         records = _refusing_fragments(records, file, checks)
     return _warning_of_rows(records, file, checks)
 

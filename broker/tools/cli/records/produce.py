@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import os
 import time
-from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
@@ -16,7 +15,7 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.client.line_files import Chunk, LineChecks, LineLimit, read_lines
+from millstream.broker.client.line_files import LineChecks, LineLimit
 from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.retention import RetentionCheck
@@ -36,11 +35,10 @@ from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.broker.tools.cli.records.line_import import LineImport
 from millstream.broker.tools.cli.records.produce_input import (
     ConsoleReader,
+    Source,
     input_parser,
-    whole_files,
     with_partitioner,
     with_same_partitions,
-    within_retention,
 )
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ResourceType
@@ -203,6 +201,7 @@ def produce(
     if value_file and key_separator is not None:
         say_no_effect("--key-separator", "a whole file is one value")
         key_separator = None
+    is_other_tool = like_kcat or current_tool() is not None
     encoders = NO_SCHEMAS if schemas is None else _encoders(client, topic, schemas)
     parse = input_parser(
         format,
@@ -211,7 +210,7 @@ def produce(
         key=key,
         tombstones=tombstones,
         like_kcat=like_kcat,
-        escape=None if as_written or like_kcat or current_tool() else AS_WRITTEN,
+        escape=None if as_written or is_other_tool else AS_WRITTEN,
         warn=lambda sentence: warn(f"{sentence} (first in line {lines.line_number})"),
     )
     if console_properties:
@@ -240,15 +239,11 @@ def produce(
         lines: LineImport = LineImport(producer, parse, headers=headers, skip=skip_lines)
         limit = partial(_line_limit, client, topic, compression)
         retention = RetentionCheck(client, topic) if format is InputFormat.JSON and not accept_loss else None
-
-        def read(checks: LineChecks | None) -> Iterator[Chunk]:
-            chunks = whole_files(value_file, limit()) if value_file else read_lines(file, checks, limit)
-            return chunks if retention is None else within_retention(chunks, retention, skip_lines)
-
-        if file is not None and os.path.isfile(file) and not like_kcat and not current_tool():
-            lines.check(read(checks and replace(checks, warn=lambda sentence: None)))
+        source = Source(file, value_file or [], checks, limit, retention, skip_lines)
+        if file is not None and os.path.isfile(file) and not is_other_tool:
+            source = source.checked(lines)
         with progress_bar("Producing", total=os.path.getsize(file) if file else None) as advance:
-            lines.write(read(checks), advance)
+            lines.write(source.chunks(), advance)
         is_confirmed = producer.confirm()
     if not is_confirmed:
         warn("a broker has not answered in time, so the last records may not be written yet. --timeout waits longer")

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from functools import cache, partial
 
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.line_files import LINE_BYTES_MAX, Chunk, InvalidLine, LineLimit
+from millstream.broker.client.line_files import LINE_BYTES_MAX, Chunk, InvalidLine, LineChecks, LineLimit, read_lines
 from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
 from millstream.broker.client.producer import InvalidRecord
 from millstream.broker.client.retention import RetentionCheck
@@ -26,9 +27,34 @@ from millstream.broker.extensions.schemas.values.record_lines import (
 )
 from millstream.broker.tools.cli.output import counted
 from millstream.broker.tools.cli.records.console_properties import Properties
+from millstream.broker.tools.cli.records.line_import import LineImport
 from millstream.protocol.records import Header
 
 _TIMESTAMP = re.compile(rb'"t(?:imestamp|s)"\s*:\s*(\d{1,20})')
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """The lines of a `file` or of standard input, or else `value_files`. `retention` ignores the first `skip` lines."""
+
+    file: str | None
+    value_files: Sequence[str]
+    checks: LineChecks | None
+    limit: Callable[[], LineLimit]
+    retention: RetentionCheck | None
+    skip: int
+
+    def chunks(self) -> Iterator[Chunk]:
+        if self.value_files:
+            found = _whole_files(self.value_files, self.limit())
+        else:
+            found = read_lines(self.file, self.checks, self.limit)
+        return found if self.retention is None else _within_retention(found, self.retention, self.skip)
+
+    def checked(self, lines: LineImport) -> Source:
+        """Read a regular file once in advance. Returns the same source, without the checks that have passed."""
+        lines.check(replace(self, checks=self.checks and replace(self.checks, warn=lambda sentence: None)).chunks())
+        return replace(self, checks=self.checks and replace(self.checks, is_checked=True), retention=None)
 
 
 def input_parser(
@@ -150,7 +176,7 @@ def _compare_partitions(client: Client, source: str, target: str) -> None:
         )
 
 
-def within_retention(chunks: Iterator[Chunk], retention: RetentionCheck, skip: int) -> Iterator[Chunk]:
+def _within_retention(chunks: Iterator[Chunk], retention: RetentionCheck, skip: int) -> Iterator[Chunk]:
     """Pass on chunks of JSON lines. Raises InvalidLine instead of a chunk that has a record which is too old."""
     count = 0
     for lines, size in chunks:
@@ -163,7 +189,7 @@ def within_retention(chunks: Iterator[Chunk], retention: RetentionCheck, skip: i
         yield lines, size
 
 
-def whole_files(files: Sequence[str], limit: LineLimit) -> Iterator[Chunk]:
+def _whole_files(files: Sequence[str], limit: LineLimit) -> Iterator[Chunk]:
     """Each file as if it were one line. Raises InvalidRecord or OSError."""
     limit = limit if limit.bytes_max <= LINE_BYTES_MAX else LineLimit()
     for name in files:
