@@ -215,6 +215,7 @@ def test_first_interrupt_aborts_the_run_when_nothing_is_measured_yet() -> None:
 
 
 def test_repeated_sigterm_does_not_abort_the_removal_of_the_topic() -> None:
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)  # an earlier `consume --group` in this process leaves its handler
     aborts = 0
     with Interrupt():
         for _ in range(2):

@@ -65,13 +65,15 @@ def test_describe_shows_only_what_the_filter_asks_for(command, option, topics):
 def test_partition_is_under_replicated_unless_the_missing_replica_is_being_added():
     partition = MetadataResponsePartition(leader_id=1, replica_nodes=[1, 2, 3], isr_nodes=[1, 2])
 
-    assert PartitionFilter(under_replicated=True).shows(partition, min_isr=1, adding=[])
-    assert not PartitionFilter(under_replicated=True).shows(partition, min_isr=1, adding=[3])
+    assert PartitionFilter(under_replicated=True).shows(partition, setting=None, adding=[])
+    assert not PartitionFilter(under_replicated=True).shows(partition, setting=None, adding=[3])
 
 
 @pytest.mark.parametrize("only", [PartitionFilter(unavailable=True), PartitionFilter(under_min_isr=True)])
 def test_partition_without_a_leader_is_shown(only):
-    assert only.shows(MetadataResponsePartition(leader_id=-1, replica_nodes=[1], isr_nodes=[1]), min_isr=1, adding=[])
+    assert only.shows(
+        MetadataResponsePartition(leader_id=-1, replica_nodes=[1], isr_nodes=[1]), setting=None, adding=[]
+    )
 
 
 def test_topic_is_created_with_an_assignment_and_found_by_its_id(command, client, topic):

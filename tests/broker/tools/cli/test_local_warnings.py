@@ -9,7 +9,7 @@ from millstream.broker.tools.cli.settings_for_tests import settings_for_tests
 
 
 @pytest.mark.parametrize("has_data", [False, True], ids=["new", "restarted"])
-@pytest.mark.parametrize(("line", "count"), [('{"a": 1, "b:c": 2}:x', 1), ("a:x", 0)], ids=["mistake", "correct"])
+@pytest.mark.parametrize(("line", "count"), [('a:1,"b\nc:d"', 1), ("a:x", 0)], ids=["doubtful", "correct"])
 def test_only_doubtful_seed_data_gets_a_warning(tmp_path, has_data, line, count):
     (tmp_path / "seed.txt").write_text(line)
     (tmp_path / "setup.yaml").write_text('topics: {orders: {records: {file: seed.txt, key_separator: ":"}}}')
