@@ -18,7 +18,6 @@ from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import ClientError, TimedOut, Unreachable, check
 from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.requests import produce_request
-from millstream.broker.client.retention import RetentionCheck
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from millstream.protocol.messages.produce import ACKS_ALL, PartitionProduceResponse, ProduceResponse
@@ -73,7 +72,6 @@ class Producer:
     Ask `PartitionerCheck` and `RetentionCheck` before you add the records of a user.
 
     With `compresses_too_large`, a record that the topic refuses for its size is sent again with compression.
-    `warn` gets a sentence about the first record that is older than the topic's retention.
     `collected_count_max` limits the memory for small records. It does not change their partitions."""
 
     def __init__(
@@ -86,10 +84,8 @@ class Producer:
         partition: int | None = None,
         partitioner: Partitioner = Partitioner.JAVA,
         compresses_too_large: bool = False,
-        warn: Callable[[str], None] | None = None,
         collected_count_max: int | None = None,
     ) -> None:
-        self._warn, self._retention = warn, RetentionCheck(client, topic)
         self._client = client
         self._topic = topic
         self._acks = acks
@@ -145,8 +141,6 @@ class Producer:
             )
         if timestamp is None:
             timestamp = time.time_ns() // 1_000_000
-        elif self._warn is not None and (warning := self._retention.warning(timestamp)):
-            self._warn(warning)
         record = Record(0, timestamp, key, value, list(headers))
         self._collected.setdefault(partition, []).append(_Collected(number, record))
         size = len(key or b"") + len(value or b"")

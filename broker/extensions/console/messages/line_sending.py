@@ -59,6 +59,7 @@ FORMATS = {
 }
 AUTO = "auto"
 _FOR_VALUES = ", without the format if each line is only a value."
+_ESCAPE = 'choose "As written"'
 _SCHEMA_ADVICE = {side: f'choose a schema in "{side.capitalize()} written as" ({side}_format)' for side in SIDES}
 
 Warn = Callable[[str], None]
@@ -171,12 +172,19 @@ def _records(
     if is_download and not (form.get("format") or separator or is_as_written):
         kind, partitions = InputFormat.JSON, PARTITIONS_MAX
         warn("the lines are a download, so the messages have its keys, headers and times")
+    is_meant = is_as_written or (is_download and form.get("format") == InputFormat.VALUE)
     is_download = is_download and kind is InputFormat.JSON
     if is_download:
         chosen = zip(SIDES, encoders, strict=True)
         encoders = Encoders(*[None if form.get(f"{side}_format") == AUTO else each for side, each in chosen])
     parse = line_parser(
-        kind, key_separator=separator, tombstones=False, encoders=encoders, warn=warn, schema_advice=_SCHEMA_ADVICE
+        kind,
+        key_separator=separator,
+        tombstones=False,
+        encoders=encoders,
+        warn=warn,
+        schema_advice=_SCHEMA_ADVICE,
+        escape=None if is_meant else _ESCAPE,
     )
     records = _read(lines, parse, partitions)
     return records, _source_of(dict(iter(lines)), records, encoders) if is_download else None
@@ -222,7 +230,7 @@ def _checked_lines(text: bytes, form: Mapping[str, str], encoders: Encoders, war
     """The records by the rules for files. Raises HttpError."""
     file = form.get("file_name") or "the text"
     checks = LineChecks(
-        'choose "As written"',
+        _ESCAPE,
         warn,
         keeps_blank=not text.lstrip().startswith((b"[", b"{")),
         has_schema=encoders.value is not None,

@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
+from typing import Any
 
 import typer
 
@@ -150,7 +151,7 @@ def with_partitioner(
 
 
 def with_same_partitions(parse: LineParser, client: Client, topic: str) -> LineParser:
-    """Refuse exported keys if their topic is in this cluster, and has another number of partitions than `topic`."""
+    """Refuse exported keys if their topic is known to have another number of partitions than `topic`."""
     is_checked = False
 
     def parse_line(line: bytes) -> InputRecord | None:
@@ -159,18 +160,20 @@ def with_same_partitions(parse: LineParser, client: Client, topic: str) -> LineP
         if not is_checked and record is not None and record.key is not None and record.partition is not None:
             is_checked = True
             if is_exported(line):
-                _compare_partitions(client, str(json.loads(line.decode(errors="replace"))["topic"]), topic)
+                _compare_partitions(client, json.loads(line.decode(errors="replace")), topic)
         return record
 
     return parse_line
 
 
-def _compare_partitions(client: Client, source: str, target: str) -> None:
-    # A topic that is missing, or that the user may not describe, has no partitions in the response.
-    [found] = client.retry(lambda: client.metadata([source])).topics
-    if found.partitions and len(found.partitions) != (count := len(client.partitions(target))):
+def _compare_partitions(client: Client, exported: dict[str, Any], target: str) -> None:
+    source, before = str(exported["topic"]), exported.get("partition_count")
+    if type(before) is not int:  # only the console's downloads have it
+        # A topic that is missing, or that the user may not describe, has no partitions in the response.
+        before = len(client.retry(lambda: client.metadata([source])).topics[0].partitions)
+    if before and before != (count := len(client.partitions(target))):
         raise InvalidRecord(
-            f"{source} has {counted(len(found.partitions), 'partition')}, and {target} has {count}, so producers would "
+            f"the lines are of {counted(before, 'partition')}, and {target} has {count}, so producers would "
             "write the keys to other partitions. To place them again, add --partitioner java or --partitioner "
             "librdkafka. To keep the partition numbers, add --as-written"
         )

@@ -25,12 +25,11 @@ from millstream.protocol.partitioner import partition_of
         ({"lines": '{\n  "a": 1\n}\n{\n  "a": 2\n}'}, [b'{"a": 1}', b'{"a": 2}'], "became 2 records"),
         ({"lines": "[\n\n 1]", "as_written": "true"}, [b"[", b"", b" 1]"], ""),
         ({"lines": '\ufeff1,"a\nb"\n2,c', "file_name": "a.csv"}, [b'1,"a\nb"', b"2,c"], "has a line break"),
-        ({"lines": '{"value": "a", "unit": "C"}', "format": "json"}, [b"a"], '"unit"'),
+        ({"lines": '{"value": "a", "unit": "C"}', "format": "json", "as_written": "true"}, [b"a"], ""),
         ({"lines": '[1]\n{"value": "a"}\n'}, [b"[1]", b'{"value": "a"}'], ""),
         ({"lines": "[\r 1,\r 2\r]"}, [b"1", b"2"], "became 2 records"),
-        ({"lines": "[{},{}]", "file_name": "A.JSON"}, [b"[{},{}]"], "the whole list is one record"),
     ],
-    ids=["list", "objects", "as written", "CSV", "unknown field", "ordinary", "only CR", "minified"],
+    ids=["list", "objects", "as written", "CSV", "unknown field", "ordinary", "only CR"],
 )
 def test_import_follows_the_rules_for_files(cluster, console, topic, form, values, warning):
     cluster.create_topic(topic)
@@ -39,6 +38,19 @@ def test_import_follows_the_rules_for_files(cluster, console, topic, form, value
 
     assert [each.value for each in cluster.records(topic)] == values
     assert warning in said if warning else not said
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "form",
+    [{"lines": '{"value": "a", "unit": "C"}', "format": "json"}, {"lines": "[{},{}]", "file_name": "A.JSON"}],
+    ids=["unknown field", "minified"],
+)
+def test_import_that_would_store_wrong_records_is_refused(cluster, console, topic, form):
+    cluster.create_topic(topic)
+
+    assert "As written" in console.refusal(f"/topics/{topic}/lines", form)[1]
+    assert not cluster.records(topic)
 
 
 @pytest.mark.slow

@@ -171,6 +171,15 @@ def test_copy_into_other_partitions_needs_a_choice(node, command, topic, partiti
     assert counts(node, copy) == found
 
 
+@pytest.mark.parametrize(("more", "count"), [({"partition_count": 3}, 0), ({"partition_count": 1}, 1), ({}, 1)])
+def test_download_of_another_cluster_is_refused_only_if_it_has_other_partitions(node, command, topic, more, count):
+    line = json.loads(EXPORTED) | {"topic": "elsewhere", "timestamp": NOW_MS} | more
+
+    command("produce T --format json", json.dumps(line), code=1 - count)
+
+    assert counts(node, topic) == [count]
+
+
 def test_partitioner_class_in_the_file_of_kafkas_tool_is_refused(command):
     line = "kafka-console-producer --topic T --producer.config F"
 
