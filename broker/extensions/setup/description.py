@@ -57,7 +57,7 @@ class Setting:
 class RecordsFile:
     """A file with the records that a new topic is filled with, in an input format of `millstream produce`.
 
-    A `partitioner` overrules the partitions of keys."""
+    A `partitioner` overrules the partitions of keys. `refusal` only counts while the topic lacks the records."""
 
     place: Place
     path: str
@@ -65,6 +65,7 @@ class RecordsFile:
     key_separator: str | None = None
     is_as_written: bool = False
     partitioner: Partitioner | None = None
+    refusal: SetupError | None = None
 
 
 @dataclass(frozen=True, slots=True)

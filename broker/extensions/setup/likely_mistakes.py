@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from difflib import get_close_matches
 
 from millstream.broker.extensions.acl_mistakes import (
@@ -17,7 +18,7 @@ from millstream.broker.extensions.acl_mistakes import (
     name_mistake,
     principal_mistake,
 )
-from millstream.broker.extensions.setup.description import AS_WRITTEN, Setup
+from millstream.broker.extensions.setup.description import AS_WRITTEN, Setup, SetupError, Topic
 from millstream.broker.extensions.setup.yaml_tree import Node
 from millstream.broker.security import Acl, AclEffect
 from millstream.broker.text import with_full_stop
@@ -43,7 +44,7 @@ class LikelyMistakes:
     def report(self, node: Node, mistake: str, *, is_harmful: bool) -> None:
         if node.style == AS_WRITTEN:
             return
-        error = node.mistake(f"{with_full_stop(mistake)} If you mean it, put {AS_WRITTEN} before it")
+        error = _error(node, mistake)
         if is_harmful:
             raise error
         if len(self.warnings) < WARNINGS_MAX and str(error) not in self.warnings:
@@ -58,17 +59,6 @@ class LikelyMistakes:
                 reason = f"the variable {name} is set, but {_NO_VARIABLES}" if is_set else _NO_VARIABLES
                 self.report(node, reason, is_harmful=is_set and not is_literal)
 
-    def check_subjects(self, setup: Setup, nodes: Mapping[str, Node]) -> None:
-        """Warn of a subject that nearly has the name with which it would encode a topic's seed data."""
-        topics = {f"{name}-{side}": topic for name, topic in setup.topics.items() for side in ("key", "value")}
-        missing = {name.lower(): name for name, topic in topics.items() if topic.records and name not in nodes}
-        used = {*topics, *(name for each in setup.schemas.values() for name in each.references.values())}
-        for name in [each for each in nodes if each not in used][:COMPARED_SUBJECTS_MAX]:
-            full_name = f"{name}-value" if name in setup.topics else name
-            for similar in get_close_matches(full_name.lower(), missing, 1, SIMILARITY_MIN):
-                mistake = f"no seed data is encoded with the subject {name}; did you mean {missing[similar]}?"
-                self.report(nodes[name].key(), mistake, is_harmful=False)
-
     def check_acl(self, acl: Acl, working: WorkingAcls, principal: Node, name: Node, host: Node) -> None:
         """`working` has the other ACLs of the file. The nodes are those from which `acl` was made."""
         denies = acl.effect is AclEffect.DENY
@@ -82,6 +72,26 @@ class LikelyMistakes:
                 self.report(node, doubt or mistake, is_harmful=not working.make_redundant(acl))
             elif doubt:
                 self.report(node, doubt, is_harmful=denies)
+
+
+def with_checked_subjects(setup: Setup, nodes: Mapping[str, Node]) -> dict[str, Topic]:
+    """The topics. Seed data is refused if a subject nearly has the name with which it would encode that data."""
+    checked = dict(setup.topics)
+    topics = {f"{name}-{side}": topic for name, topic in setup.topics.items() for side in ("key", "value")}
+    missing = {name.lower(): name for name, topic in topics.items() if topic.records and name not in nodes}
+    used = {*topics, *(name for each in setup.schemas.values() for name in each.references.values())}
+    for name in [each for each in nodes if each not in used][:COMPARED_SUBJECTS_MAX]:
+        full_name = f"{name}-value" if name in setup.topics else name
+        for similar in get_close_matches(full_name.lower(), missing, 1, SIMILARITY_MIN):
+            node, topic = nodes[name].key(), topics[missing[similar]]
+            if node.style != AS_WRITTEN and topic.records is not None:
+                mistake = f"no seed data is encoded with the subject {name}; did you mean {missing[similar]}?"
+                checked[topic.name] = replace(topic, records=replace(topic.records, refusal=_error(node, mistake)))
+    return checked
+
+
+def _error(node: Node, mistake: str) -> SetupError:
+    return node.mistake(f"{with_full_stop(mistake)} If you mean it, put {AS_WRITTEN} before it")
 
 
 def _principal_doubt(node: Node) -> str | None:

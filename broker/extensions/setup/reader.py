@@ -34,7 +34,7 @@ from millstream.broker.extensions.setup.description import (
     User,
     suggestion,
 )
-from millstream.broker.extensions.setup.likely_mistakes import LikelyMistakes
+from millstream.broker.extensions.setup.likely_mistakes import LikelyMistakes, with_checked_subjects
 from millstream.broker.extensions.setup.yaml_tree import Node, read_tree
 from millstream.broker.metadata import is_internal
 from millstream.broker.security import (
@@ -95,8 +95,7 @@ def read_setup(path: str | os.PathLike[str], environment: Mapping[str, str] = os
         acls=_acls(acls, likely),
         quotas=_quotas(quotas, likely),
     )
-    likely.check_subjects(setup, schemas.entries())
-    return replace(setup, warnings=tuple(likely.warnings))
+    return replace(setup, topics=with_checked_subjects(setup, schemas.entries()), warnings=tuple(likely.warnings))
 
 
 def _named(section: Node, likely: LikelyMistakes) -> Iterator[Node]:

@@ -121,7 +121,7 @@ def read_records(
     counts: Counter[int] = Counter()
     digest = hashlib.sha256()
     now_ms, size_bytes = time.time_ns() // 1_000_000, 0
-    rules, refusal = _TopicRules(settings, now_ms), None
+    rules, refusal = _TopicRules(settings, now_ms), file.refusal
     warnings: list[str] = []
     wrong_lines: list[SetupError] = []
     for number, line, given in _parsed(file, encoders, partitions, warnings.append, wrong_lines.append):

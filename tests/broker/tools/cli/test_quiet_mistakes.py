@@ -14,7 +14,9 @@ from support.thread_node import ThreadNode
 
 from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.registry import RegistryClient
+from millstream.broker.extensions.schemas.values.record_lines import Encoders
 from millstream.broker.extensions.setup import read_setup
+from millstream.broker.extensions.setup.record_files import read_records
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.records.produce import produce
 
@@ -124,10 +126,12 @@ def test_wrong_seed_data_does_not_stop_a_node_whose_topic_is_filled(tmp_path):
         *[(each, False) for each in ("orders-value", "users-value", "shop.Order", "!as-written orders")],
     ],
 )
-def test_subject_that_nearly_belongs_to_seed_data_gets_a_warning(tmp_path, subject, is_misspelled):
-    warnings = read_setup(set_up(tmp_path, "orders", "", subject)).warnings
+def test_subject_that_nearly_belongs_to_seed_data_is_refused_with_it(tmp_path, subject, is_misspelled):
+    records = read_setup(set_up(tmp_path, "orders", "{}", subject)).topics["orders"].records
 
-    assert ["did you mean orders-" in each for each in warnings] == [True] * is_misspelled
+    refusal = read_records(records, Encoders(None, None), 1, {}).refusal
+
+    assert ("did you mean orders-" in str(refusal)) == is_misspelled
 
 
 def test_apply_names_only_the_missing_option(command, tmp_path):
