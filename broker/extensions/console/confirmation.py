@@ -95,7 +95,7 @@ def is_from_page(form: Form) -> bool:
 
 def require_edit(form: Form) -> None:
     """Raises Unchanged if the form still has the values with which it opened. The cluster may have others by now."""
-    if form.get(SHOWN) == fingerprint({name: text for name, text in form.items() if name != SHOWN}):
+    if form.get(SHOWN) and form[SHOWN] == fingerprint({name: text for name, text in form.items() if name != SHOWN}):
         raise Unchanged("the form has the values with which it opened")
 
 

@@ -178,6 +178,8 @@ async def move_partitions(visitor: Visitor, form: Mapping[str, str], limits: Mov
     )
     moves = _new_moves(visitor.view.whole(ALTER_CLUSTER), wanted)
     if is_from_page(form) and moves:
+        if all(list(each.before) == each.after for each in moves):
+            raise Unchanged("the replicas are there already")
         confirm(form, move_effect(visitor, MovePlan(moves, len(moves))))
     if throttle:
         try:

@@ -16,7 +16,7 @@ from millstream.broker.extensions.console.gateway.visitor import REGISTRY_TIMEOU
 from millstream.broker.extensions.http_logins import HttpLogins
 from millstream.broker.extensions.schemas.model_cache import CACHE_BYTES_MAX
 from millstream.broker.extensions.schemas.values.decoding import SchemaCache
-from millstream.broker.network.http import HttpRequest
+from millstream.broker.network.http import HttpError, HttpRequest
 
 
 class Gateway:
@@ -38,7 +38,14 @@ class Gateway:
 
     async def log_in(self, request: HttpRequest) -> Visitor:
         """The user who sent `request`. Raises HttpError if a login is needed, and the request has no valid one."""
-        session, sources = await self._logins.session(request), self._sources
+        try:
+            session, sources = await self._logins.session(request), self._sources
+        except HttpError as error:
+            if "authorization" in request.headers and request.headers.get("sec-fetch-dest") == "empty":
+                # This is the script of an open page. With a challenge, the browser would hold the response back.
+                reason = "you are no longer signed in: your user was deleted, or has another password"
+                raise HttpError(error.status, reason) from None
+            raise
         return Visitor(
             sources.services, session, sources.ask_registry, self._connect_clusters, self._schemas, self._throttles
         )
