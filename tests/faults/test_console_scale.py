@@ -43,6 +43,7 @@ PATHS = (
     "/groups/group-1",
     "/search?q=t99",
     "/access",
+    "/transactions",
     "/moves",
     "/moves/plan",
 )

@@ -140,18 +140,20 @@ class BlockingTransactions:
 
 
 def _readable_partitions(visitor: Visitor, notes: list[str]) -> Steps[dict[int, list[TopicPartition]]]:
-    """The partitions by leader. Adds to `notes` what is left out."""
+    """The partitions that may have open transactions, by leader. Adds to `notes` what is left out."""
     of_leader: dict[int, list[TopicPartition]] = {}
     count = left_out = 0
     for topic in (yield from visitor.view.topics()):
         may_read = visitor.may(READ_TOPIC, topic.name)
         for each in topic.partitions:
+            yield
+            if may_read and visitor.view.is_stable_here(topic.name, each.partition):
+                continue
             if may_read and each.leader != NO_LEADER and count < REQUESTED_MAX:
                 of_leader.setdefault(each.leader, []).append((topic.name, each.partition))
                 count += 1
             else:
                 left_out += 1
-        yield
     if left_out:
         reason = f"they have no leader, you may not read them, or they come after the first {REQUESTED_MAX:,}"
         notes.append(f"Partitions that were not examined: {left_out:,}. Either {reason}.")

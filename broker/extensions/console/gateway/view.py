@@ -153,6 +153,14 @@ class ClusterView:
             allow_if_no_acl=config.allow_everyone_if_no_acl_found,
         )
 
+    def is_stable_here(self, topic: str, index: int) -> bool:
+        """Whether this node leads the partition, and knows without a read that no transaction holds it back."""
+        replica = self._services.partitions.find(topic, index)
+        if replica is None or not replica.is_leader:
+            return False
+        is_loaded = replica.log.producer_snapshots.states is not None
+        return replica.high_watermark == (replica.last_stable_offset if is_loaded else replica.log_start_offset)
+
     def replicas_here(self) -> tuple[str, Iterator[tuple[str, int, int]]]:
         """This node's data directory, and the topic, partition and size of each replica, as in DescribeLogDirs."""
         self._permissions.require(DESCRIBE_CLUSTER)
