@@ -1,12 +1,7 @@
 """Which settings of a connector are secret, and how pages hide them.
 
 Plugins declare their secrets with the type PASSWORD (KIP-769). Not all of them do, so names and values count, too.
-
-| the worker's answer about a plugin | what is hidden |
-|---|---|
-| its settings | those of the type PASSWORD, and those that look secret |
-| 404: the worker is older than Kafka 3.2, or lacks the plugin | those that look secret, and the page says so |
-| none, or another error | all settings of that plugin |
+If a worker does not describe a plugin, as before Kafka 3.2, all settings of that plugin are hidden.
 """
 
 from __future__ import annotations
@@ -16,8 +11,6 @@ import re
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from enum import Enum, auto
-from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote
 
@@ -39,14 +32,8 @@ _PLACEHOLDER = re.compile(r"\$\{[^{}]*\}")
 _PLUGIN = re.compile(r"connector\.class|((?:key|value|header)\.converter)|((?:transforms|predicates)\.[^.]+)\.type")
 _OF_CONNECT = ("name", "connector.class", "tasks.max", "topics", "topics.regex")
 
-
-class Undeclared(Enum):
-    NOT_FOUND = auto()
-    NO_ANSWER = auto()
-
-
-# The names of the secret settings, by the class of their plugin.
-Declared = Mapping[str, frozenset[str] | Undeclared]
+# The names of the secret settings, by the class of their plugin. None if the worker has not said them.
+Declared = Mapping[str, frozenset[str] | None]
 
 
 class PluginSecrets:
@@ -65,15 +52,15 @@ class PluginSecrets:
         plugins = sorted(used)[:PLUGINS_MAX]
         return dict(zip(plugins, await asyncio.gather(*(self._ask(each, timeout_s) for each in plugins)), strict=True))
 
-    async def _ask(self, plugin: str, timeout_s: float) -> frozenset[str] | Undeclared:
+    async def _ask(self, plugin: str, timeout_s: float) -> frozenset[str] | None:
         if plugin not in self._cached:
             path = f"/connector-plugins/{quote(plugin, safe='', errors='replace')}/config"
             try:
                 settings = await self._worker.read(path, list, timeout_s)
-            except WorkerError as error:
-                return Undeclared.NOT_FOUND if error.status == HTTPStatus.NOT_FOUND else Undeclared.NO_ANSWER
+            except WorkerError:
+                return None
             if not all(isinstance(each, dict) for each in settings):
-                return Undeclared.NO_ANSWER
+                return None
             self._cached[plugin] = frozenset(
                 str(each.get("name")) for each in settings if each.get("type") == "PASSWORD"
             )
@@ -93,13 +80,10 @@ class Secrets:
         names = {name for name, text in texts.items() if _SECRET_NAME.search(name) or _SECRET_VALUE.search(text)}
         notes = []
         for prefix, plugin in _plugins(config).items():
-            found = declared.get(plugin, Undeclared.NO_ANSWER)
-            unknown = f"Kafka Connect did not say which settings of {plugin} are secret"
-            if found is Undeclared.NO_ANSWER:
+            found = declared.get(plugin)
+            if found is None:
                 names |= {name for name in texts if name.startswith(prefix) and name not in _OF_CONNECT}
-                notes.append(f"{unknown}, so all are hidden.")
-            elif found is Undeclared.NOT_FOUND:
-                notes.append(f"{unknown}, so only those that look secret are hidden.")
+                notes.append(f"Kafka Connect did not say which settings of {plugin} are secret, so all are hidden.")
             else:
                 names |= {prefix + name for name in found}
         values = {name: text for name, text in texts.items() if name in names and not _PLACEHOLDER.fullmatch(text)}

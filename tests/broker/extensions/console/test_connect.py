@@ -302,18 +302,16 @@ def test_declared_secrets_are_hidden_in_settings_traces_and_refusals_and_survive
     assert SECRETS.items() <= worker.connectors["a"]["info"]["config"].items()
 
 
-@pytest.mark.parametrize(
-    ("status", "shown", "note"), [(404, "x", "that look secret"), (500, "(hidden)", "all are hidden")]
-)
-def test_page_says_what_it_hides_while_the_declarations_are_missing(worker, status, shown, note):
+@pytest.mark.parametrize("status", [404, 500])
+def test_all_settings_are_hidden_while_the_declarations_are_missing(worker, status):
     worker.add("a", "RUNNING", file="x", password="hunter2")
     worker.plugin_status = status
     clusters = ConnectClusters(worker.url)
 
     view = asyncio.run(clusters.find(worker.address, "a"))
 
-    assert (view.settings["file"], view.settings["password"]) == (shown, "(hidden)")
-    assert note in str(connector_page(view, can_change=False))
+    assert (view.settings["file"], view.settings["password"]) == ("(hidden)", "(hidden)")
+    assert "all are hidden" in str(connector_page(view, can_change=False))
     worker.plugin_status = 200
     assert asyncio.run(clusters.find(worker.address, "a")).secrets_note == "Passwords and keys are hidden."
 
