@@ -32,8 +32,9 @@ def do_tasks(url: str, *tasks: str, **settings: object) -> None:
 class Tab:
     """A tab of a browser. Each step waits for its elements, and fails if the page's script has failed."""
 
-    def __init__(self):
-        command = ["node", str(node_packages() / "browser_tab.js"), browser()]
+    def __init__(self, **context):
+        """`context` has options of Playwright's `newContext`."""
+        command = ["node", str(node_packages() / "browser_tab.js"), browser(), json.dumps(context)]
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def close(self):
