@@ -66,7 +66,7 @@ class ReplicaFiles:
         self._low_epochs: dict[TopicIdPartition, ReplicaReport] = {}
         # Whether the controller knows which replicas lost records, and has unfenced this broker.
         self._has_joined = False
-        # `restore` and `recover` have told the operator which partitions will be empty.
+        # `restore` and `recover` have listed the partitions that will be empty.
         self._is_restored = logs.disk.exists(f"{logs.data_directory}/{REWIND_GROUPS}")
 
     # --- changes ---------------------------------------------------------------------------------------------------
@@ -155,8 +155,9 @@ class ReplicaFiles:
             return True
         # A controller of an older version may elect this replica although it lost its files. Only an unclean election
         # accepts that loss. Until this broker has joined, the last unclean election may be older than the loss, so it
-        # does not count.
-        is_accepted = self._has_joined and assigned.unclean_leader_epoch == assigned.leader_epoch
+        # does not count. An only replica has no other election, whether or not the metadata.version stores its kind.
+        is_unclean = assigned.unclean_leader_epoch == assigned.leader_epoch or len(assigned.replicas) == 1
+        is_accepted = self._has_joined and is_unclean
         return assigned.leader == self._node_id and key in self.lost and not is_accepted
 
     def high_watermarks(self, current: dict[TopicIdPartition, int]) -> dict[TopicIdPartition, int]:

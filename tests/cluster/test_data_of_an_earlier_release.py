@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shutil
+
 import pytest
 from support.faults.wire import Wire
 from support.log import batch, keyed_batch, records_of
@@ -10,6 +12,7 @@ from support.processes.former_version import former_version
 from support.waiting import wait_until
 
 from millstream.broker.metadata import CHECKED_STORAGE_MIN_LEVEL, METADATA_VERSION
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.messages.cluster import FeatureUpdateKey, UpdateFeaturesRequest
 from millstream.wal.segment_file import SALTED_VERSION
 
@@ -61,3 +64,17 @@ def test_every_fetch_finds_the_next_record_in_a_log_that_the_release_compacted(t
     node.source = None
     with node, Wire(node.bootstrap) as wire:
         assert next_offsets(wire) == [0, 2, 2, 4, 4, 5, 6]
+
+
+def test_loss_of_an_only_replica_can_be_accepted_at_a_level_that_stores_no_unclean_elections(tmp_path):
+    node = BrokerProcess(tmp_path / "node")
+    node.source = former_version("39dd1ea6", tmp_path / "release")
+    with node, Wire(node.bootstrap) as wire:
+        wire.create_topic("orders")
+        assert not wire.produce("orders", batch(b"lost")).error_code
+    shutil.rmtree(node.data_directory / "orders-0")
+    node.source = None
+    with node, Wire(node.bootstrap) as wire:
+        assert wire.produce("orders", batch(b"refused")).error_code
+        assert run(["partitions", "elect-leaders", "orders:0", "--unclean", "--yes", "-b", node.bootstrap]) == 0
+        assert wire.produce("orders", batch(b"new")).base_offset == 0
