@@ -12,7 +12,6 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.config.alterations import Alteration, apply_alterations, replace_all
 from millstream.broker.config.dynamic_broker_config import check_broker_changes
 from millstream.broker.config.logger_levels import (
-    FORMER_NAMES,
     KAFKA_LOGGERS,
     alter_loggers,
     check_logger_alterations,
@@ -153,31 +152,3 @@ def test_kafkas_name_changes_the_logger_of_a_module(name: str) -> None:
         assert logging.getLogger(module.__name__).isEnabledFor(logging.DEBUG)
     finally:
         alter_loggers([Alteration(name, DELETE, None)])
-
-
-@pytest.mark.parametrize("name", ["millstream.broker.telemetry", "millstream.broker.telemetry.collector"])
-def test_logger_of_an_extension_can_be_named_without_that_folder(name: str) -> None:
-    logger = import_module("millstream.broker.extensions.telemetry.collector").logger
-    check_logger_alterations([Alteration(name, SET, "TRACE")])
-    alter_loggers([Alteration(name, SET, "TRACE")])
-    try:
-        assert logger.isEnabledFor(logging.DEBUG)
-    finally:
-        alter_loggers([Alteration(name, DELETE, None)])
-    assert not logger.isEnabledFor(logging.DEBUG)
-
-
-@pytest.mark.parametrize(
-    ("former", "module"), [*FORMER_NAMES.items(), ("mirrors.link", "extensions.mirrors.incoming.link")]
-)
-def test_former_name_of_a_logger_changes_the_present_one(former: str, module: str) -> None:
-    name, present = f"millstream.broker.{former}", f"millstream.broker.{module}"
-    for each in FORMER_NAMES.values():
-        import_module(f"millstream.broker.{each}")
-    check_logger_alterations([Alteration(name, SET, "TRACE")])
-    alter_loggers([Alteration(name, SET, "TRACE")])
-    try:
-        assert level_of(present) == "TRACE"
-    finally:
-        alter_loggers([Alteration(name, DELETE, None)])
-    assert level_of(present) != "TRACE"

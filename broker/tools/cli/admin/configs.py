@@ -165,7 +165,7 @@ def alter(
       millstream configs alter topic orders --append cleanup.policy=compact --delete retention.bytes
       millstream configs alter broker --set log.retention.ms=3600000
       millstream configs alter group billing --set consumer.session.timeout.ms=60000
-      millstream configs alter logger 1 --set broker.network=DEBUG
+      millstream configs alter logger 1 --set millstream.broker.network=DEBUG
     """
     alterations = Alterations(
         set=parse_settings(set_ or [], option="--set"),
