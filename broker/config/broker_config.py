@@ -14,7 +14,7 @@ from functools import cache
 from typing import Any
 
 from millstream.broker.config.cluster_settings import ClusterSettings, ReplicationSettings, parse_servers, parse_voters
-from millstream.broker.config.controller_listeners import secured_as_first
+from millstream.broker.config.controller_listeners import check_further_listeners
 from millstream.broker.config.definition import (
     ConfigError,
     ConfigErrors,
@@ -120,14 +120,13 @@ class BrokerConfig(
 
     `layers` holds the configured text by source. `warnings` are messages for the operator.
     `listeners` are the client listeners. `controller_listeners` are those named in controller.listener.names, in its
-    order. Those in `secured_as_first` have the security of the first name. `security_protocols`: by listener name."""
+    order. `security_protocols`: by listener name."""
 
     layers: Layers = field(repr=False)
     warnings: tuple[str, ...]
     controller_listeners: tuple[Listener, ...] = ()
     advertised_controller_listeners: tuple[Listener, ...] = ()
     security_protocols: Mapping[str, str] = field(default_factory=dict)
-    secured_as_first: frozenset[str] = frozenset()
 
     @classmethod
     def from_properties(cls, properties: Mapping[str, str]) -> BrokerConfig:
@@ -216,8 +215,6 @@ class BrokerConfig(
 
     def security_of(self, listener_name: str) -> ListenerSecurity:
         """The security settings of a listener."""
-        if listener_name in self.secured_as_first:
-            return dataclasses.replace(self.security_of(self.controller_listener_names[0].upper()), name=listener_name)
         return security_of(listener_name, self.security_protocols[listener_name], _merged(self.layers))
 
     def limit_of_listener(self, listener_name: str, setting: str) -> int | None:
@@ -399,16 +396,9 @@ def _resolve_listeners(values: dict[str, Any], static: Mapping[str, str]) -> lis
         if values[key.replace(".", "_")] and not has_tls:
             sentence = f"{key}=true needs a listener with TLS, because it uses the certificate of that listener"
             raise ConfigError(sentence, key=key)
-    as_first, warnings = secured_as_first(
-        controllers, every, static, protocol_map=protocol_map, dialed_ports=_dialed_ports(values)
-    )
-    served = [
-        dataclasses.replace(each, security_protocol=protocols[controllers[0]]) if each.name in as_first else each
-        for each in every
-    ]
-    values["secured_as_first"] = as_first
+    warnings = check_further_listeners(controllers, every, static, protocol_map)
     warnings += check_listener_keys(static, protocols)
-    warnings += warn_of_ignored_settings(static, every) + warn_of_open_listeners(served)
+    warnings += warn_of_ignored_settings(static, every) + warn_of_open_listeners(every)
     for name in sorted(controllers):
         mechanism = values["sasl_mechanism_controller_protocol"]
         if protocols[name].startswith("SASL_") and mechanism.startswith("SCRAM"):
@@ -429,7 +419,7 @@ def _resolve_listeners(values: dict[str, Any], static: Mapping[str, str]) -> lis
     values["advertised_listeners"], guesses = advertise(
         listeners, [listener for listener in advertised if listener.name not in controllers and client_names]
     )
-    own = tuple(listener for name in dict.fromkeys(controllers) for listener in served if listener.name == name)
+    own = tuple(listener for name in dict.fromkeys(controllers) for listener in every if listener.name == name)
     values["controller_listeners"] = own if "controller" in values["process_roles"] else ()
     values["advertised_controller_listeners"], _ = advertise(
         [_with_voter_host(listener, values) for listener in values["controller_listeners"]],
@@ -447,14 +437,6 @@ def _with_voter_host(listener: Listener, values: Mapping[str, Any]) -> Listener:
         if is_own and listener.is_wildcard and not is_loopback(voter.address.host):
             return dataclasses.replace(listener, host=voter.address.host)
     return listener
-
-
-def _dialed_ports(values: Mapping[str, Any]) -> set[int]:
-    """The port of this node in controller.quorum.voters, or else those of the bootstrap servers."""
-    voters = parse_voters("controller.quorum.voters", values["controller_quorum_voters"])
-    servers = parse_servers("controller.quorum.bootstrap.servers", values["controller_quorum_bootstrap_servers"])
-    own = [voter.address for voter in voters if voter.node_id == values["node_id"]]
-    return {each.port for each in own or servers}
 
 
 def _resolve_inter_broker_listener(values: dict[str, Any], listeners: Sequence[Listener]) -> None:

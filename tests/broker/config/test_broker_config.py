@@ -52,7 +52,6 @@ def test_config_has_one_attribute_per_setting() -> None:
         "controller_listeners",
         "advertised_controller_listeners",
         "security_protocols",
-        "secured_as_first",
     }
     attributes = {field.name for field in dataclasses.fields(BrokerConfig)} - others
     assert attributes == {definition.attribute for definition in BROKER_DEFINITIONS.values()}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.config import BrokerConfig
+from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.config.listeners import reachable_host
 
 OWN_KEY = {"listener.name.second.ssl.keystore.location": "second.pem"}
@@ -29,25 +29,20 @@ def config_with(protocol, settings):
 
 
 @pytest.mark.parametrize(
-    ("protocol", "settings", "reason"),
+    ("protocol", "settings", "advice"),
     [
-        ("", {}, "does not name it"),
-        ("SSL", {}, "no security setting"),
-        ("SSL", {"ssl.keystore.location": "node.pem", "listener.name.second.max.connections": "9"}, "no security"),
-        ("SSL", OWN_AUTH, "ssl.keystore.location is not set"),
-        ("SSL", OWN_KEY | OWN_AUTH, "ssl.truststore.location is not set"),
-        ("PLAINTEXT", {"controller.quorum.voters": "1@node:9095"}, "nodes connect to its port"),
-        ("PLAINTEXT", {"controller.quorum.bootstrap.servers": "node:9095"}, "nodes connect to its port"),
+        ("", {}, "no authentication and no encryption, unlike FIRST: give it a protocol"),
+        ("SSL", {}, "no authentication, unlike FIRST: set listener.name.second.ssl.client.auth"),
+        ("SSL", {"ssl.keystore.location": "node.pem", "listener.name.second.max.connections": "9"}, "client.auth"),
     ],
 )
-def test_listener_keeps_the_security_of_the_first_when_it_relies_on_it(protocol, settings, reason):
-    config = config_with(protocol, settings)
+def test_listener_is_refused_when_only_missing_settings_make_it_weaker(protocol, settings, advice):
+    with pytest.raises(ConfigError, match=advice):
+        config_with(protocol, settings)
 
-    second = config.with_dynamic(default={}, broker={}).security_of("SECOND")
 
-    assert (second.name, second.protocol, second.settings) == ("SECOND", "SSL", config.security_of("FIRST").settings)
-    [warning] = config.warnings
-    assert reason in warning
+def test_listener_needs_no_protocol_when_the_first_has_no_security():
+    assert not config_with("", {"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT"}).security_of("SECOND").uses_tls
 
 
 @pytest.mark.parametrize(
