@@ -16,7 +16,7 @@ from http.client import HTTPConnection, HTTPException, HTTPMessage, HTTPResponse
 from typing import IO, Any
 from urllib.error import HTTPError, URLError
 
-from millstream.broker.hosts import certificate_name, may_need_final_dot, resolver_name
+from millstream.broker.hosts import certificate_name, resolver_name
 
 REDIRECTS_MAX = 10
 # What a request raises. ValueError is for an address or a header that cannot be sent.
@@ -155,15 +155,7 @@ class _TlsConnection(_Connection, HTTPSConnection):
     _tunnel_host: str | None
 
     def _open_socket(self) -> None:
-        host = self._tunnel_host or self.host
-        try:
-            self._open_encrypted(certificate_name(host))
-        except ssl.SSLError as error:
-            if not may_need_final_dot(host, error):
-                raise
-            self._open_encrypted(host)
-
-    def _open_encrypted(self, name: str) -> None:
+        name = certificate_name(self._tunnel_host or self.host)
         super()._open_socket()
         self.sock = self._context.wrap_socket(self.sock, server_hostname=name)
 

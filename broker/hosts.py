@@ -12,7 +12,6 @@ from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
 PORT_MAX = 65535
-_HOSTNAME_MISMATCH = 62  # OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH
 
 
 def parse_host(text: str) -> str:
@@ -78,14 +77,6 @@ def resolver_name(host: str) -> str:
 def certificate_name(host: str) -> str:
     """The host as TLS names it: without a final dot (RFC 6066, 3), and without the interface of an IPv6 address."""
     return host.partition("%")[0].removesuffix(".") or host
-
-
-def may_need_final_dot(host: str, error: BaseException) -> bool:
-    """Whether to repeat a failed TLS handshake with `host` in place of its `certificate_name`.
-
-    Up to 0.7.0, a host with a final dot needed a certificate with that dot. Such certificates stay valid."""
-    codes = [getattr(each, "verify_code", None) for each in (error, error.__context__)]
-    return host.endswith(".") and _HOSTNAME_MISMATCH in codes
 
 
 def host_text(host: str) -> str:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from millstream.broker.client.dialing import dialer
 from millstream.broker.client.errors import ClientError, InvalidArgument, LoginRefused, NoBroker, TimedOut, Unreachable
-from millstream.broker.hosts import certificate_name, host_and_port, may_need_final_dot
+from millstream.broker.hosts import certificate_name, host_and_port
 from millstream.broker.platform.keepalive import keep_alive, limit_retransmissions
 from millstream.broker.platform.real_time import monotonic_s
 from millstream.protocol import ApiKey, ErrorCode, ProtocolError, Request, Response, decode, encode
@@ -208,12 +208,7 @@ def open_socket(
 def _open_transport(address: Address, timeout_s: float, security: ClientSecurity | None) -> socket.socket:
     if security is None or security.context is None:
         return _dial(address, timeout_s)
-    try:
-        return _encrypted(_dial(address, timeout_s), security.context, address, certificate_name(address[0]))
-    except ClientError as error:
-        if not may_need_final_dot(address[0], error):
-            raise
-    return _encrypted(_dial(address, timeout_s), security.context, address, address[0])
+    return _encrypted(_dial(address, timeout_s), security.context, address)
 
 
 def _dial(address: Address, timeout_s: float) -> socket.socket:
@@ -227,9 +222,9 @@ def _dial(address: Address, timeout_s: float) -> socket.socket:
     return connected
 
 
-def _encrypted(connected: socket.socket, context: ssl.SSLContext, address: Address, name: str) -> socket.socket:
+def _encrypted(connected: socket.socket, context: ssl.SSLContext, address: Address) -> socket.socket:
     try:
-        return context.wrap_socket(connected, server_hostname=name)
+        return context.wrap_socket(connected, server_hostname=certificate_name(address[0]))
     except OSError as error:
         reason = getattr(error, "verify_message", None) or getattr(error, "reason", None) or str(error)
         raise ClientError(

@@ -12,7 +12,7 @@ from functools import partial
 
 import h11
 
-from millstream.broker.hosts import certificate_name, may_need_final_dot
+from millstream.broker.hosts import certificate_name
 from millstream.broker.platform.host_names import HostNames
 
 PART_BYTES = 64 * 1024
@@ -34,13 +34,7 @@ async def exchange(
     """Send one HTTP request, and return the status and content of the response. `headers` must include Host.
 
     Raises OSError, also if the response is too large, incomplete or not HTTP."""
-    host, port = address
-    try:
-        reader, writer = await _connect(host, port, tls, None if tls is None else certificate_name(host))
-    except OSError as error:
-        if not may_need_final_dot(host, error):
-            raise
-        reader, writer = await _connect(host, port, tls, host)
+    reader, writer = await _connect(*address, tls)
     try:
         protocol = h11.Connection(h11.CLIENT)
         all_headers = [*headers.items(), ("Connection", "close"), ("Content-Length", str(len(body)))]
@@ -58,9 +52,10 @@ async def exchange(
 
 
 async def _connect(
-    host: str, port: int, tls: ssl.SSLContext | None, name: str | None
+    host: str, port: int, tls: ssl.SSLContext | None
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Connect to the first address of `host` that accepts a connection. The certificate must be for `name`."""
+    """Connect to the first address of `host` that accepts a connection."""
+    name = None if tls is None else certificate_name(host)
     connect = partial(asyncio.open_connection, port=port, ssl=tls, server_hostname=name)
     *others, last = await asyncio.wrap_future(_NAMES.refresh(host))
     for ip_address in others:

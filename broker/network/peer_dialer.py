@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import cast
 
 from millstream.broker.event_loop.tasks import TaskKind, start_task
-from millstream.broker.hosts import certificate_name, host_and_port, may_need_final_dot
+from millstream.broker.hosts import certificate_name, host_and_port
 from millstream.broker.network.peer_link import Address, PeerLink, PeerUnreachable
 from millstream.broker.network.peer_versions import (
     API_VERSIONS_VERSION,
@@ -124,17 +124,9 @@ class PeerDialer:
             return await self._open_at(address, ip_address, where)
 
     async def _open_at(self, address: Address, ip_address: str, where: str) -> PeerLink:
-        try:
-            return await self._open_named(certificate_name(address[0]), address, ip_address, where)
-        except PeerUnreachable as error:
-            if not may_need_final_dot(address[0], error):
-                raise
-        return await self._open_named(address[0], address, ip_address, where)
-
-    async def _open_named(self, name: str, address: Address, ip_address: str, where: str) -> PeerLink:
         link, security = PeerLink(address, self.client_id, self.loop), self.security()
         try:
-            await self._connect(link, ip_address, security.context, name, where)
+            await self._connect(link, ip_address, security.context, certificate_name(address[0]), where)
             await self._log_in(link, security, where)
             response = await self._request_versions(link, security, where)
             self._require_identity(response, where)

@@ -258,7 +258,7 @@ def get_on_the_loop(port, tls):
 @pytest.mark.slow
 @pytest.mark.parametrize("connect", [connect_as_command, get_blocking, get_on_the_loop])
 @pytest.mark.parametrize("certified", ["localhost", "localhost.", "other.test"])
-def test_certificate_must_name_the_host_with_or_without_its_final_dot(connect, certified):
+def test_certificate_must_name_the_host_without_its_final_dot(connect, certified):
     own = Identity(host=certified)
     texts = {
         "ssl.keystore.key": own.key_pem,
@@ -266,7 +266,7 @@ def test_certificate_must_name_the_host_with_or_without_its_final_dot(connect, c
         "ssl.truststore.certificates": own.pem,
     }
     settings = security_of("SSL", "SSL", texts).settings
-    outcome = pytest.raises((OSError, ClientError), match="mismatch") if certified == "other.test" else nullcontext()
+    outcome = pytest.raises((OSError, ClientError), match="mismatch") if certified != "localhost" else nullcontext()
 
     with serving(answer(), tls=server_context(settings)) as server, outcome:
         connect(server.server_port, client_context(settings))

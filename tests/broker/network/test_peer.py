@@ -379,7 +379,7 @@ def test_features_of_the_node_are_known_while_connected() -> None:
 
 
 @pytest.mark.parametrize("certified", ["localhost", "localhost.", "other.test"])
-def test_certificate_must_name_the_peer_with_or_without_its_final_dot(certified, tmp_path):
+def test_certificate_must_name_the_peer_without_its_final_dot(certified, tmp_path):
     own, server = Identity(host=certified), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(write_key_store(tmp_path / "node.pem", own))
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -398,5 +398,5 @@ def test_certificate_must_name_the_peer_with_or_without_its_final_dot(certified,
             peer.close()
             await other.stop()
 
-    with pytest.raises(PeerUnreachable, match="mismatch") if certified == "other.test" else nullcontext():
+    with pytest.raises(PeerUnreachable, match="mismatch") if certified != "localhost" else nullcontext():
         asyncio.run(connect())
