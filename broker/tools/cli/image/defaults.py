@@ -8,8 +8,7 @@ The first of these sources that has a setting counts:
 4. the special variables of other Kafka images (image_environment.py)
 5. the image's defaults for the listeners, the admin port and the data directory
 
-The exceptions keep the containers of 0.8.0 working: a data directory that is already in use or on a volume
-(volumes.py), and an unusable `log.dirs` or `advertised.listeners` in the file. The image's scripts set
+The exception is a data directory that is already in use or on a volume (volumes.py). The image's scripts set
 MILLSTREAM_IMAGE, which makes `serve` and `storage format` use this module.
 
 Without `listeners`, the node listens on the advertised ports. But if a file advertises only PLAINTEXT, it listens on
@@ -100,7 +99,6 @@ def plan_start(
     warnings: list[str] = []
     variables = _users_variables(environ, warnings)
     given = read_image_settings(config_file or _mounted_file(root), variables, settings)
-    given = _without_invalid_address(given, warnings)
     derived = settings_of_image(environ, given.values)
     is_on_host = has_host_network(root)
     # `listeners` has the source of the variable for advertised.listeners if it is derived from that.
@@ -181,19 +179,6 @@ def _without_needless_interfaces(given: GivenSettings) -> GivenSettings:
             everywhere = rf"(?<![\w-]){re.escape(name_of(entry))}://0\.0\.0\.0"
             listeners = re.sub(everywhere, place, listeners, flags=re.IGNORECASE)
     return given.without("listeners").with_defaults({"listeners": listeners})
-
-
-def _without_invalid_address(given: GivenSettings, warnings: list[str]) -> GivenSettings:
-    """Drop an invalid PLAINTEXT address of the file, such as 0.0.0.0. Release 0.8.0 ignored it, and started."""
-    key = "advertised.listeners"
-    is_from_file = not (given.is_argument(key) or given.variable_of(key))
-    if is_from_file and not given.variable_of("listeners") and _ONLY_PLAINTEXT.fullmatch(given.values.get(key, "")):
-        try:
-            BrokerConfig.from_properties({"listeners": _KAFKA_LISTENER, key: given.values[key]})
-        except ConfigError as error:
-            warnings.append(f"{key} of the configuration file is ignored: {error}")
-            return given.without(key)
-    return given
 
 
 def _default_listeners(given: GivenSettings, warnings: list[str]) -> dict[str, str]:

@@ -3,19 +3,14 @@
 The first of these is used:
 
 1. `log.dirs` from a variable or the command line
-2. the directory that 0.8.0 chose, if it has data. That release ignored `log.dirs` in a file, and knew fewer volumes
-3. `log.dirs` from the configuration file. If it is unusable and has no data, the choice of 4 replaces it if that has
-   data, and otherwise 0.8.0's directory. If it is unusable and may have data, the node refuses to start. If it
-   is empty and on no volume, a usable volume of 4 or on /data outranks it, unless that volume is for settings
-4. a volume on one of USUAL_VOLUMES, preferably one with data. The user's volume on /data outranks those that have no
-   data and that 0.8.0 did not know
+2. the one directory with this node's data: `log.dirs` of the configuration file, one of USUAL_VOLUMES, or /data
+3. `log.dirs` of the configuration file. If it is empty and on no volume, a volume of 4 outranks it, unless that volume
+   is for settings. Several nodes may share that volume (claims.py)
+4. the first writable volume on one of USUAL_VOLUMES or on /data
 5. /data
 
-Several nodes may share the volume that outranks their `log.dirs` (claims.py). Rule 2 then applies to each node's
-own directory.
-
-Rules 2 and 3 refuse the start where they would put the data on no volume, although the user has mounted one for it.
-This module never moves or changes data.
+The node refuses to start if the data would be on no volume, although the user has mounted one for it. This module
+never moves or changes data.
 """
 
 from __future__ import annotations
@@ -27,17 +22,16 @@ from itertools import islice
 from pathlib import Path
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.cluster import was_used
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.node.start_checks import KAFKAS_NAMES
 from millstream.broker.platform.data_directory import BACKUP_LOCK_FILE, CLAIM_FILE, DirectoryInUse, require_writable
 from millstream.broker.tools.cli.image.claims import claim, directory_of, name_of_node
 
-_VOLUMES_OF_0_8 = ("bitnami/kafka", "bitnami", "tmp/kraft-combined-logs", "var/lib/kafka/data")
+# A volume on one of these paths is meant for Kafka's data, so it outranks one on /data.
+_DATA_VOLUMES = ("bitnami/kafka/data", "bitnami/kafka", "bitnami", "tmp/kraft-combined-logs", "var/lib/kafka/data")
 # Where compose files mount Kafka's data, by priority. docker/image/install-links creates these directories.
 USUAL_VOLUMES = (
-    "bitnami/kafka/data",
-    *_VOLUMES_OF_0_8,
+    *_DATA_VOLUMES,
     "tmp/kafka-logs",
     "tmp/kraft-broker-logs",
     "tmp/kraft-controller-logs",
@@ -73,31 +67,28 @@ class Volumes:
     def choose_directory(self, configured: str, node_id: str, warnings: list[str]) -> str:
         """The data directory, if neither a variable nor the command line sets it. `configured` is that of the file.
 
-        Raises ClientError if the volume belongs to another user, or if the data would not be on the wanted volume."""
-        known = self._mounted_among(_VOLUMES_OF_0_8)
-        former = known[0] / _SUBDIRECTORY if known else self._default
-        usual = self._usual_directory(known, former)
+        Raises ClientError if the directory is unusable or in doubt, or the data would not be on the wanted volume."""
+        if configured and (problem := _why_unusable(configured)):
+            volume = self._volume_of(Path(configured))
+            advice = (volume and _wrong_owner(volume)) or "Correct or remove log.dirs in the configuration file"
+            raise ClientError(f"{problem}. {advice}")
+        usual = self._usual_directory()
         chosen = Path(configured) if configured else usual
-        problem = _why_unusable(configured) if configured else ""
-        node = name_of_node(node_id, chosen) if configured and not problem else ""
-        if node and self._outranks(usual, chosen) and not self._is_for_settings(usual, former):
+        node = name_of_node(node_id, chosen) if configured else ""
+        if node and self._outranks(usual, chosen) and not self._is_for_settings(usual):
             usual = claim(usual, node, warnings, has_data=_may_have_data(usual))
             warnings.append(
                 f"log.dirs of the configuration file is ignored, because {chosen} is on no volume, unlike {usual}. "
                 f"KAFKA_LOG_DIRS={chosen} overrules this"
             )
             chosen = usual
-        own = directory_of(former, node, has_other_data=_may_have_data(chosen)) if node else former
-        if problem and (replacement := self._replacement(configured, former, usual)):
-            if self._volume_of(chosen) and not self._volume_of(replacement):
-                raise ClientError(_wrong_owner(self._volume_of(chosen) or chosen) or problem)
-            warnings.append(f"log.dirs of the configuration file is ignored, and {replacement} is used: {problem}")
-            chosen = replacement
-        elif own is not None and chosen.resolve() != own.resolve() and _may_have_data(own):
-            if self._volume_of(chosen) and not self._volume_of(own):
-                raise ClientError(self._how_to_move(own, chosen))
-            warnings.append(f"{own} already has data, so it stays in use instead of {chosen}")
-            chosen = own
+        for used in self._other_directories_with_data(chosen, node):
+            if self._volume_of(chosen) and not self._volume_of(used):
+                raise ClientError(self._how_to_move(used, chosen))
+            if _may_have_data(chosen):
+                raise ClientError(f"both {chosen} and {used} have data: set KAFKA_LOG_DIRS to the right directory")
+            warnings.append(f"{used} already has data, so it stays in use instead of {chosen}")
+            chosen = used
         volume = self._volume_of(chosen)
         existing = next(each for each in (chosen, *chosen.parents) if os.path.exists(each))
         if volume is not None and (problem := _wrong_owner(existing)):
@@ -134,14 +125,19 @@ class Volumes:
     def _mounted_among(self, names: Collection[str]) -> list[Path]:
         return [self._root / name for name in names if self._root / name in self._mounted]
 
-    def _usual_directory(self, known: Collection[Path], former: Path) -> Path:
-        others = [each for each in self._usual if _directory_in(each) != former]
-        with_data = [each for each in others if _may_have_data(_directory_in(each))]
-        if not (with_data or known) and self._default in self._mounted and os.access(self._default, os.W_OK):
-            return self._default
-        # 0.8.0 started beside the other volumes, so one that is not writable only gets a warning.
-        usable = with_data or [each for each in self._usual if each in known or os.access(each, os.W_OK)]
-        return _directory_in(usable[0]) if usable else self._default
+    def _usual_directory(self) -> Path:
+        """The directory on the first volume that has data, or else on the first that is writable."""
+        volumes = self._mounted_among((*_DATA_VOLUMES, "data", *USUAL_VOLUMES))
+        directories = {each: each if each == self._default else _directory_in(each) for each in volumes}
+        with_data = [each for each in volumes if _may_have_data(directories[each])]
+        usable = with_data or [each for each in volumes if os.access(each, os.W_OK)]
+        return directories[usable[0]] if usable else self._default
+
+    def _other_directories_with_data(self, chosen: Path, node: str) -> list[Path]:
+        """Those of `node`, if it has a name for claims.py."""
+        places = [*map(_directory_in, self._usual), self._default]
+        own = [directory_of(each, node, has_other_data=_may_have_data(chosen)) if node else each for each in places]
+        return [each for each in own if each and each.resolve() != chosen.resolve() and _may_have_data(each)]
 
     def _outranks(self, usual: Path, configured: Path) -> bool:
         """Whether only `usual` outlasts the container, and choosing it abandons no file in `configured`."""
@@ -152,41 +148,23 @@ class Volumes:
             return False
         return self._volume_of(usual) is not None and not _why_unusable(str(usual))
 
-    def _is_for_settings(self, usual: Path, former: Path) -> bool:
-        """Whether the volume of `usual` contains the configuration file, and no release has used it for data.
-
-        Several brokers may share such a volume, and only one of them could lock a data directory there."""
-        if self._config_file is None or usual == former or _may_have_data(usual):
+    def _is_for_settings(self, usual: Path) -> bool:
+        """Whether the volume of `usual` contains the configuration file, and nothing shows that it is for data."""
+        volume = self._volume_of(usual)
+        if self._config_file is None or volume in self._mounted_among((*_DATA_VOLUMES, "data")):
             return False
-        return self._volume_of(Path(self._config_file)) == self._volume_of(usual)
-
-    def _replacement(self, configured: str, former: Path, usual: Path) -> Path | None:
-        """The directory to use instead of an unusable one.
-
-        Data in `former` stays in use, as under 0.8.0. Otherwise returns None if `configured` may have data."""
-        if _may_have_data(former):
-            return former
-        names = [name.strip(" \"'") for name in configured.split(",")]
-        if any(self._may_have_been_used(Path(name)) for name in names if name):
-            return None
-        return usual if _may_have_data(usual) else former
-
-    def _may_have_been_used(self, directory: Path) -> bool:
-        if os.access(directory, os.R_OK | os.X_OK):
-            return was_used(str(directory)) and not _is_kafkas(directory)
-        # An unreadable directory, such as one in /root, can only have data if it is on a volume.
-        return _may_have_data(directory) and any(map(directory.resolve().is_relative_to, self._mount_points))
+        return self._volume_of(Path(self._config_file)) == volume and not _may_have_data(usual)
 
     def _volume_of(self, directory: Path) -> Path | None:
         path = directory.resolve()
         return next((each for each in (path, *path.parents) if each in self._mounted), None)
 
-    def _how_to_move(self, former: Path, wanted: Path) -> str:
-        problem = f"the data is in {former}, which a new container will not have, and not in {wanted}"
+    def _how_to_move(self, used: Path, wanted: Path) -> str:
+        problem = f"the data is in {used}, which a new container will not have, and not in {wanted}"
         if _may_have_data(wanted):
             problem += f", which has data too. If that is the right data, set KAFKA_LOG_DIRS={wanted}, or else empty it"
         return (
-            f"{problem}. Do not remove this container: copy the contents of {former} to {wanted}, and set "
+            f"{problem}. Do not remove this container: copy the contents of {used} to {wanted}, and set "
             f"KAFKA_LOG_DIRS={wanted}. docs/guides/docker.md has the commands"
         )
 

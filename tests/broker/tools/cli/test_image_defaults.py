@@ -104,26 +104,26 @@ def test_data_outside_of_the_users_volume_stops_the_start_until_it_is_moved(cont
 
 
 @pytest.mark.parametrize(
-    ("volumes", "in_file", "former"),
+    ("volumes", "in_file", "used"),
     [
         (["bitnami", "bitnami/kafka/data"], "", "bitnami/millstream"),
         (["var/lib/kafka/data"], "var/lib/kafka/data", "var/lib/kafka/data/millstream"),
     ],
 )
-def test_directory_with_data_stays_in_use_when_it_is_on_a_volume(container, volumes, in_file, former):
+def test_directory_with_data_stays_in_use_when_it_is_on_a_volume(container, volumes, in_file, used):
     for volume in volumes:
         container.mount(volume)
     container.write(MOUNTED_FILE, in_file and f"log.dirs={container.root / in_file}")
-    container.add_data(former)
+    container.add_data(used)
     container.start()
-    assert container.directory == former
+    assert container.directory == used
 
 
 @pytest.mark.parametrize(
     ("other", "has_data", "directory"),
     [("kafka", False, "data"), ("kafka", True, "kafka/millstream"), ("bitnami", False, "bitnami/millstream")],
 )
-def test_users_volume_on_data_outranks_an_unused_one_that_0_8_0_did_not_know(container, other, has_data, directory):
+def test_users_volume_on_data_outranks_an_unused_one_that_may_be_for_other_files(container, other, has_data, directory):
     container.mount("data")
     container.mount(other)
     if has_data:
@@ -133,31 +133,37 @@ def test_users_volume_on_data_outranks_an_unused_one_that_0_8_0_did_not_know(con
 
 
 @pytest.mark.parametrize("value", ["{0}/a,{0}/b", '"{0}/a"', "$HOME/a", "{0}/file/a", "{0}/of-kafka"])
-def test_unusable_directory_of_the_file_is_a_warning_when_it_has_no_data(container, value):
+def test_unusable_directory_of_the_file_stops_the_start(container, value):
     for name in ("file", "of-kafka/meta.properties", "of-kafka/bootstrap.checkpoint"):
         container.write(name, "")
     container.write(MOUNTED_FILE, f"log.dirs={value.format(container.root)}")
-    container.start()
-    assert container.directory == "data"
-    assert "log.dirs of the configuration file is ignored, and /data is used" in container.log
-
-
-@pytest.mark.parametrize("directory", ["data", "kafka/millstream"])
-def test_unusable_directory_of_the_file_is_replaced_by_one_with_data(container, directory):
-    container.mount("data")
-    container.mount("kafka")
-    container.add_data(directory)
-    container.write(MOUNTED_FILE, "log.dirs=$HOME/a")
-    container.start()
-    assert container.directory == directory
-
-
-@pytest.mark.parametrize("value", ["{0}/a,{0}/b", '"{0}/b"'])
-def test_unusable_directory_of_the_file_stops_the_start_when_it_has_data(container, value):
-    container.write("b/meta.properties", "")
-    container.write(MOUNTED_FILE, f"log.dirs={value.format(container.root)}")
-    with pytest.raises(ConfigError, match=r"log\.dirs"):
+    with pytest.raises(ClientError, match=r"Correct or remove log\.dirs"):
         container.start()
+
+
+@pytest.mark.parametrize(
+    ("in_file", "used"),
+    [
+        ("", ["data", "kafka/millstream"]),
+        ("own", ["own", "data"]),
+        ("own", ["data", "kafka"]),
+        ("tmp", ["data", "kafka"]),
+    ],
+)
+def test_two_directories_with_data_stop_the_start_until_a_variable_chooses(container, in_file, used):
+    for volume in ("data", "kafka", "own"):
+        container.mount(volume)
+    container.write(MOUNTED_FILE, in_file and f"log.dirs={container.root / in_file}")
+    container.add_data(used[0])
+    container.start()
+    assert container.directory == used[0]
+
+    container.add_data(used[1])
+    with pytest.raises(ClientError, match=r"both .* have data: set KAFKA_LOG_DIRS"):
+        container.start()
+
+    container.start(KAFKA_LOG_DIRS=str(container.root / used[1]))
+    assert container.directory == used[1]
 
 
 @pytest.mark.parametrize(
@@ -430,22 +436,15 @@ def test_default_address_counts_only_without_one_of_the_user(container, line, va
     assert [listener.port for listener in container.config.listeners] == [bound_port]
 
 
-def test_invalid_plaintext_address_of_the_file_is_a_warning(container):
-    container.write(MOUNTED_FILE, "advertised.listeners=PLAINTEXT://0.0.0.0:9092")
-    container.start()
-    assert container.config.advertised_endpoints({}) == {"PLAINTEXT": ("localhost", 9092)}
-    assert "advertised.listeners of the configuration file is ignored" in container.log
-
-
 @pytest.mark.parametrize(
     ("line", "variables"),
     [
         ("advertised.listeners=SSL://0.0.0.0:9092", {}),
-        ("advertised.listeners=PLAINTEXT://0.0.0.0:9092", {"KAFKA_LISTENERS": "PLAINTEXT://:9092"}),
+        ("advertised.listeners=PLAINTEXT://0.0.0.0:9092", {}),
         ("", {"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://0.0.0.0:9092"}),
     ],
 )
-def test_invalid_address_stops_the_start_with_tls_or_a_variable_for_listeners(container, line, variables):
+def test_invalid_address_stops_the_start(container, line, variables):
     container.write(MOUNTED_FILE, line)
     with pytest.raises(ConfigError, match="clients cannot connect"):
         container.start(**variables)
