@@ -29,13 +29,12 @@ _INHERITED = (
 )
 _HAND_OVER = f"millstream configs alter broker --set {DELETE_INHERITED}=true"
 _OTHER_SERVER = (
-    "New segments go to the server of the setting. Releases up to 0.10.0 uploaded to the variable's server, so the "
-    "node still reads and deletes objects there. Copy any such objects to the server of the setting, and then restart "
-    "the node without the variable."
+    "New segments go to the server of the setting. The variable's server may have older ones, so the node also reads "
+    "and deletes objects there. Copy any such objects to the server of the setting, and then restart the node without "
+    "the variable."
 )
 _OTHER_CREDENTIALS = (
-    "The node uses the variable only if the store refuses the credentials of the settings. Move its value into the "
-    "settings if the store needs it. Then restart the node without the variable."
+    "The node ignores the variable. Restart it without the variable, or move the value into the settings."
 )
 
 _FAILURES = {

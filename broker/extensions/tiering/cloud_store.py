@@ -20,7 +20,7 @@ from millstream.broker.extensions.tiering.cloud_options import (
     open_stores,
     unsendable_names,
 )
-from millstream.broker.extensions.tiering.cloud_variables import find_conflicts, hidden
+from millstream.broker.extensions.tiering.cloud_variables import Conflict, find_conflicts, hidden
 from millstream.broker.extensions.tiering.fallback_store import FallbackStore
 from millstream.broker.extensions.tiering.folder_store import open_folder
 from millstream.broker.extensions.tiering.object_store import (
@@ -64,6 +64,7 @@ class _UnexplainedNotFound(ObjectStoreError):
 class CloudStore:
     def __init__(self, url: str, options: Mapping[str, str]) -> None:
         """`options` are those of obstore. Raises ConfigError."""
+        self.conflicts: Sequence[Conflict] = ()
         try:
             import obstore
         except ImportError:
@@ -198,8 +199,8 @@ def _open_bucket(url: str, options: Mapping[str, str]) -> ObjectStore:
     conflicts = find_conflicts(url, options)
     with hidden(each.variable for each in conflicts):
         store = CloudStore(url, options)
-    # No release can have uploaded anything through a variable that is empty, or with which the store does not open.
-    if conflicts := [each for each in conflicts if os.environ[each.variable]]:
-        with suppress(ConfigError):
-            return FallbackStore(store, CloudStore(url, options), conflicts)
+    store.conflicts = [each for each in conflicts if os.environ[each.variable]]
+    if any(each.is_address for each in store.conflicts):
+        with suppress(ConfigError):  # no object can be at an address with which the store does not open
+            return FallbackStore(store, CloudStore(url, options), store.conflicts)
     return store

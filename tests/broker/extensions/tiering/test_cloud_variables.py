@@ -14,17 +14,14 @@ from millstream.broker.extensions.tiering.cloud_store import open_object_store
 from millstream.broker.extensions.tiering.cloud_variables import Conflict, find_conflicts
 from millstream.broker.extensions.tiering.fallback_store import FallbackStore
 from millstream.broker.extensions.tiering.object_store import (
-    ObjectMissing,
     ObjectsRefused,
     ObjectStoreError,
     get_object,
     one_part,
-    rejoined,
 )
 
 HEADERS = "Connection: close\r\nETag: a\r\nLast-Modified: Wed, 01 Jan 2020 00:00:00 GMT"
 STORED = answer(b"", header=HEADERS)
-STORED_IN_PARTS = [answer(b"<R><UploadId>1</UploadId><ETag>a</ETag></R>", header=HEADERS)] * 3
 FOUND = answer(b"x", "206 Partial Content", f"{HEADERS}\r\nContent-Range: bytes 0-0/1")
 MISSING = answer(b"<Error><Code>NoSuchKey</Code></Error>", "404 Not Found", HEADERS)
 REFUSED = answer(b"", "403 Forbidden", HEADERS)
@@ -120,46 +117,6 @@ def test_object_is_not_missing_when_the_other_server_refuses_to_read_it(monkeypa
             read(open_object_store(*provider("s3", chosen.url)))
 
 
-def test_token_of_the_variable_is_sent_only_after_a_refusal(monkeypatch):
-    monkeypatch.setenv("AWS_SESSION_TOKEN", "token")
-    with serving(MISSING, REFUSED, FOUND) as server:
-        store = open_object_store(*provider("s3", server.url))
-        with pytest.raises(ObjectMissing):
-            read(store)
-        assert read(store) == b"x"
-    assert tokens_at(server) == [None, None, "token"]
-
-
-def tokens_at(server):
-    return [each.headers["x-amz-security-token"] for each in server.requests]
-
-
-def test_every_call_works_when_the_key_of_the_settings_needs_the_token_of_the_variable(monkeypatch):
-    monkeypatch.setenv("AWS_SESSION_TOKEN", "token")
-    with serving(REFUSED, STORED, *STORED_IN_PARTS, REFUSED, MISSING, REFUSED, STORED) as server:
-        store = open_object_store(*provider("s3", server.url))
-        asyncio.run(store.delete([]))
-        put(store)
-        asyncio.run(store.put("t/large", rejoined(b"a", b"b", one_part(b"c"))))
-        with pytest.raises(ObjectMissing):
-            read(store)
-        asyncio.run(store.delete(["t/new"]))
-    assert tokens_at(server) == [None, *["token"] * 4, None, "token", None, "token"]
-    assert [each.body for each in server.requests if each.command == "PUT"] == [b"x", b"x", b"abc"]
-
-
-def test_variable_gives_no_permission_to_write_or_delete_when_the_credentials_of_the_settings_are_valid(monkeypatch):
-    monkeypatch.setenv("AWS_SESSION_TOKEN", "token")
-    with serving(FOUND, REFUSED, REFUSED) as server:
-        store = open_object_store(*provider("s3", server.url))
-        read(store)
-        with pytest.raises(ObjectsRefused):
-            put(store)
-        with pytest.raises(ObjectsRefused):
-            asyncio.run(store.delete(["t/old"]))
-    assert tokens_at(server) == [None] * 3
-
-
 def test_upload_does_not_go_to_the_other_server_when_that_of_the_setting_refuses_it(monkeypatch):
     with serving(REFUSED) as chosen, serving(STORED) as other:
         monkeypatch.setenv(ENDPOINT, other.url)
@@ -193,13 +150,14 @@ def test_object_counts_neither_as_missing_nor_as_deleted_while_its_server_is_dow
             asyncio.run(call)
 
 
-def test_health_names_the_conflict_until_the_variable_is_removed(tmp_path, monkeypatch):
+@pytest.mark.parametrize("variable", [ENDPOINT, "AWS_SESSION_TOKEN"])
+def test_health_names_the_conflict_until_the_variable_is_removed(variable, tmp_path, monkeypatch):
     with serving() as chosen, serving() as other:
-        monkeypatch.setenv(ENDPOINT, other.url)
+        monkeypatch.setenv(variable, other.url)
         with ThreadNode(tmp_path, provider_settings("s3", chosen.url)) as node:
             problems = {each.kind: each.problem for each in warnings_of(node.bootstrap)}
-        assert f"{ENDPOINT} of node 1 conflicts with rsm.config.endpoint" in problems["store_variable_conflicts"]
+        assert f"{variable} of node 1 conflicts with rsm.config." in problems["store_variable_conflicts"]
 
-        monkeypatch.delenv(ENDPOINT)
+        monkeypatch.delenv(variable)
         with node:
             assert "store_variable_conflicts" not in warning_kinds(node.bootstrap)
