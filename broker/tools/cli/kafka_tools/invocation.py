@@ -30,9 +30,7 @@ class KafkaTool:
 
     @property
     def has_kafkas_output(self) -> bool:
-        """False for the forms that only Millstream has: --json, and a first word as in `kafka-topics list`."""
-        is_kafkas_form = bool(self.arguments) and self.arguments[0].startswith("-") and not self.has("--json")
-        return is_kafkas_form and self.name in (TOPICS, GROUPS, CONFIGS, OFFSETS)
+        return self.name in (TOPICS, GROUPS, CONFIGS, OFFSETS) and not self.has("--json")
 
 
 _current: ContextVar[KafkaTool | None] = ContextVar("kafka_tool", default=None)

@@ -43,8 +43,6 @@ NOT_TUNED = "this command has its own batching, buffers and retries, and --timeo
 # Records would differ without these settings, so the command line must not have them.
 _UNSUPPORTED = ("partitioner.class", "partitioner.ignore.keys", "interceptor.classes", "transactional.id")
 _SETTING_NAME = re.compile(r"[a-z]+(\.[a-z]+)+|acks|retries")
-# Set if our -K is combined with further columns. Such lines look the same under every name.
-KEEPS_OWN_STYLE = "own.style"
 # The properties that need `ConsoleReader`.
 _READER_PROPERTIES = ("parse.headers", "null.marker", "ignore.error", "headers.")
 # The properties of Confluent's kafka-avro-console-producer, and our options for them.
@@ -94,9 +92,6 @@ def consumer_properties(words: list[str], typed: Sequence[str]) -> list[str]:
     registry = properties.pop("schema.registry.url", None)
     if registry or (registry is not None and not current_tool()):
         words[:0] = ["--schema-registry", registry]
-    printed = {name for name, value in properties.items() if name.startswith("print.") and value == "true"}
-    if _has(words, "--key-separator", "-K") and printed - {"print.value"}:
-        properties[KEEPS_OWN_STYLE] = "true"
     # Only in Kafka's spelling: for kcat's -c and rpk's --num, 0 means no limit.
     for count in take_option(words, "--max-messages") if _has(typed, "--max-messages") else ():
         if count == "0":

@@ -31,7 +31,7 @@ from millstream.broker.tools.cli.options import (
     parse_time_ms,
 )
 from millstream.broker.tools.cli.output import progress_bar, say, say_no_effect
-from millstream.broker.tools.cli.records.console_properties import KEEPS_OWN_STYLE, Properties
+from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.broker.tools.cli.records.consume_positions import BEGINNING, checked_start
 from millstream.broker.tools.cli.records.interrupts import Interrupts, ended_like_ctrl_c
 from millstream.broker.tools.cli.records.output_pipe import OutputPipe
@@ -173,7 +173,7 @@ def consume_topic(
         follow = False
     kind = Format.JSON if as_json else parse_format(format)
     properties = Properties(dict(parse_pairs(console_properties or (), option="--formatter-property")))
-    like_kafka = not properties.flag(KEEPS_OWN_STYLE) and current_tool() and kind is Format.VALUE
+    like_kafka = current_tool() and kind is Format.VALUE
     search = None
     if key is not None:
         if group is not None:
@@ -201,12 +201,10 @@ def consume_topic(
 def _read(client: Client, wanted: Wanted, properties: Properties, printer: _Printer) -> None:
     waits = current_tool() is not None and wanted.follow
     creates_topic = waits and properties.flag("allow.auto.create.topics", default=True)
-    # With -e or --until, kafka-console-consumer always commits: a script may rely on that to read each record once.
-    used = Properties({}) if current_tool() and not waits else properties
     pipe = OutputPipe()
     if current_tool():
         pipe.accept_all()  # Kafka's tool commits all that it has printed
-    subscription = Subscription(client, wanted, used, pipe.may_commit)
+    subscription = Subscription(client, wanted, properties, pipe.may_commit)
     properties.report_unused()
     topics = [wanted.topic]
     if wanted.is_pattern and not waits:

@@ -77,14 +77,14 @@ def test_output_and_exit_codes_are_the_recorded_ones_of_kafka(tool, tmp_path):
     assert not different, "\n\n".join(different)
 
 
-def test_json_and_our_own_forms_keep_their_output(tool, broker, client, topic):
+def test_json_and_our_own_names_keep_their_output(tool, broker, client, topic):
     write(client, topic, b"a")
     commit_offsets(client, topic, {(topic, 0): 0})
     server = f"-b {broker.bootstrap}"
 
     assert json.loads(tool(f"kafka-consumer-groups --describe --group {topic} --json {server}")[1])[0]["lag"] == 1
     assert tool(f"kafka-consumer-groups --describe --group missing --json {server}") == (1, "")
-    assert tool(f"kafka-topics describe {topic} {server}") == tool(f"topics describe {topic} {server}")
+    assert tool(f"kafka-topics describe {topic} {server}") == tool(f"kafka-topics --describe --topic {topic} {server}")
     assert tool(f"groups --describe --group {topic} {server}")[1].startswith(f"{topic}  Empty")
 
 
@@ -163,7 +163,6 @@ both_consumers = pytest.mark.parametrize("name", ["consume", "kafka-console-cons
         ("-n 1 --value-deserializer org.x.ShortDeserializer", "24930\n"),
         ("-n 1 --property print.offset=TRUE --property key.separator=% --property line.separator=;", "Offset:0%ab;"),
         ("-n 1 --property print.value=false --property print.partition=true", "Partition:0\n"),
-        ("-n 1 --property print.key=true -K :", ":ab\n"),
         ("-n 1 --format key-value --property key.separator=:", ":ab\n"),
         ("-e -Z --max-messages -1", "ab\nNULL\n"),
         ("--max-messages 0", ""),
@@ -210,12 +209,12 @@ def test_consumer_applies_the_settings_for_commits_under_both_names(tool, broker
     assert committed_offsets(client, topic) == {(topic, 0): 0}
 
 
-def test_kafkas_consumer_reads_from_the_beginning_and_commits_when_it_stops_at_the_end(tool, broker, client, topic):
+def test_kafkas_consumer_obeys_its_settings_when_it_stops_at_the_end(tool, broker, client, topic):
     write(client, topic, b"a")
     options = f"-g {topic} --command-property enable.auto.commit=false -b {broker.bootstrap}"
 
     assert tool(f"kafka-console-consumer -Ceq -t {topic} {options}") == (0, "a\n")
-    assert committed_offsets(client, topic) == {(topic, 0): 1}
+    assert committed_offsets(client, topic) == {}
 
 
 @both_consumers
