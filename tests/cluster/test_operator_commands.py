@@ -73,6 +73,11 @@ def health_after(millstream: Run, holds: Callable[[dict[str, Any]], object], *, 
         time.sleep(0.1)  # polls other processes
 
 
+def partitions_of(health, problem):
+    kind = f"partitions_{problem}"
+    return [name for each in health["findings"] if each["kind"] == kind for name in each["partitions"]]
+
+
 def replicas(millstream: Run, topic: str) -> list[list[int]]:
     (described,) = millstream("topics", "describe", topic, "--json")
     return [partition["replicas"] for partition in described["partitions"]]
@@ -90,14 +95,15 @@ def test_health_names_the_worst_problem_of_each_partition(cluster: ClusterProces
     assert f"is healthy: 4 nodes, {partitions} partitions." in millstream("cluster", "health")
 
     cluster.nodes[3].kill()
-    found = health_after(millstream, lambda found: found["offline"], code=1)
+    found = health_after(millstream, lambda found: partitions_of(found, "offline"), code=1)
 
     # Other tests have created topics, too.
     problems = {
-        problem: [name for name in found[problem] if name.startswith(("three-", "two-", "one-"))]
+        problem: [name for name in partitions_of(found, problem) if name.startswith(("three-", "two-", "one-"))]
         for problem in ("offline", "under_min_isr", "under_replicated")
     }
-    assert (found["healthy"], found["nodes"], found["unavailable_nodes"]) == (False, [1, 2, 4], [3])
+    unavailable = [each["node"] for each in found["findings"] if each["kind"] == "node_unavailable"]
+    assert (found["healthy"], found["nodes"], unavailable) == (False, [1, 2, 4], [3])
     assert (problems["under_replicated"], problems["under_min_isr"]) == (["three-0"], ["two-0"])
     assert len(problems["offline"]) == 1
     shown = millstream("cluster", "health", code=1)
@@ -281,11 +287,11 @@ def test_preferred_and_unclean_leaders_are_elected(
     millstream("topics", "create", "led", "--partitions", "1", "-r", "2")
     ((first, second),) = replicas(millstream, "led")
     cluster.nodes[first].kill()
-    health_after(millstream, lambda found: "led-0" in found["under_min_isr"], code=1)
+    health_after(millstream, lambda found: "led-0" in partitions_of(found, "under_min_isr"), code=1)
     deliver(producer(cluster.bootstrap, acks=1), "led", [{"value": b"only on the second"}])
     cluster.nodes[second].kill()
     cluster.nodes[first].start()
-    health_after(millstream, lambda found: "led-0" in found["offline"], code=1)
+    health_after(millstream, lambda found: "led-0" in partitions_of(found, "offline"), code=1)
 
     monkeypatch.setattr("sys.stdin", io.StringIO("yes\n"))
     said = millstream("partitions", "elect-leaders", "led", "--unclean", code=1)

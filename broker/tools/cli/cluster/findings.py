@@ -1,12 +1,12 @@
 """What `millstream cluster health` shows: the problems ("findings") of a cluster.
 
-Millstream's brokers send their findings in the DescribeCluster response. For other brokers and earlier versions, this
-module derives the findings from standard Kafka requests.
+Millstream's brokers send their findings in the DescribeCluster response. For other brokers, this module derives
+the findings from standard Kafka requests.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from millstream.broker.client.client import Client
@@ -44,30 +44,15 @@ class Health:
         return all(each.kind in ADVISORY for each in self.findings)
 
     def as_json(self) -> dict[str, object]:
-        """The health as a JSON object.
-
-        `findings` lists all problems. Lists such as `offline` repeat some, with each partition under its worst one."""
         return {
             "healthy": self.is_healthy,
             "cluster_id": self.cluster_id,
             "nodes": self.nodes,
             "partition_count": self.partition_count,
             "controller_id": self.controller_id,
-            "unavailable_nodes": [each.node_id for each in self._of(Kind.NODE_UNAVAILABLE)],
-            "lagging_controllers": [each.node_id for each in self._of(Kind.CONTROLLER_BEHIND)],
-            "offline": _partitions(self._of(Kind.PARTITIONS_OFFLINE)),
-            "under_min_isr": _partitions(self._of(Kind.PARTITIONS_UNDER_MIN_ISR)),
-            "under_replicated": _partitions(self._of(Kind.PARTITIONS_UNDER_REPLICATED)),
             "findings": [_as_json(each) for each in self.findings],
             "notes": self.notes,
         }
-
-    def _of(self, kind: Kind) -> list[Finding]:
-        return [finding for finding in self.findings if finding.kind == kind]
-
-
-def _partitions(findings: Iterable[Finding]) -> list[str]:
-    return sorted(name for finding in findings for name in finding.partitions)
 
 
 def _as_json(finding: Finding) -> dict[str, object]:
