@@ -100,7 +100,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.stash[_environment] = dict(os.environ)
     for marker in (
         "kafka_topic(partitions=1, replication_factor=-1, configs={}): the topic of the fixture kafka_topic",
-        "millstream_cluster(nodes=3, settings={}, restore=None, setup=None, shared_settings=None, port=None, "
+        "millstream_cluster(nodes=3, settings={}, restore=None, setup=None, shared_settings=False, port=None, "
         "secure=False): the cluster of that fixture",
         "millstream_reset(enabled=True, keep_topics=False): return the shared node to its set-up file before the test",
     ):
@@ -321,17 +321,9 @@ def millstream_cluster(
         # An earlier fixture may have changed the working directory.
         if options.get(name) is not None and not os.path.exists(options[name]):
             options[name] = request.config.invocation_params.dir / options[name]
-    own, is_shared = options.get("settings") or {}, options.pop("shared_settings", None)
-    shared = {key: value for key, value in (millstream_settings or {}).items() if not OWN_SETTING.fullmatch(key)}
-    if is_shared is None and (missing := [key for key in shared if key not in own]):
-        # Tests may rely on a cluster without these settings, unless it could not start without them.
-        is_shared = _needs_any(options["setup"], missing)
-        if not is_shared:
-            _warn(
-                f"millstream_cluster does not get {', '.join(missing)} of millstream_settings: choose with "
-                "@pytest.mark.millstream_cluster(shared_settings=True) or False"
-            )
-    options["settings"] = {**shared, **own} if is_shared else own
+    if options.pop("shared_settings", False):
+        shared = {key: value for key, value in (millstream_settings or {}).items() if not OWN_SETTING.fullmatch(key)}
+        options["settings"] = {**shared, **(options.get("settings") or {})}
     with Cluster(**options, directory=directory) as cluster:
         if "millstream" not in request.fixturenames:
             set_environment(monkeypatch, cluster)
@@ -373,17 +365,6 @@ def _is_still_used(request: pytest.FixtureRequest, fixture: str) -> bool:
 def _is_on(config: pytest.Config, name: str) -> bool:
     """Whether the command line or pytest's settings turn an option on."""
     return bool(config.getoption(name) or config.getini(name))
-
-
-def _needs_any(setup_file: str | os.PathLike[str] | None, settings: list[str]) -> bool:
-    """Whether nodes refuse this set-up file unless they get one of these settings."""
-    if setup_file is None:
-        return False
-    from millstream.broker.extensions.setup import read_setup
-
-    setup = read_setup(setup_file)
-    parts = {"schema.registry.enable": setup.schemas, "authorizer.class.name": setup.acls}
-    return any(parts.get(name) for name in settings)
 
 
 @contextmanager

@@ -130,12 +130,7 @@ def millstream_settings():
     return {"schema.registry.enable": True}
 
 
-@pytest.mark.millstream_cluster(nodes=1, setup="setup.yaml")
-def test_setup_needs_them(millstream_cluster):
-    assert millstream_cluster.schema_registry
-
-
-@pytest.mark.millstream_cluster(nodes=1, shared_settings=True)
+@pytest.mark.millstream_cluster(nodes=1, setup="setup.yaml", shared_settings=True)
 def test_mark_asks_for_them(millstream_cluster):
     assert millstream_cluster.schema_registry
 
@@ -148,15 +143,14 @@ def test_without_them(millstream_cluster):
 
 
 @pytest.mark.exhaustive
-def test_own_cluster_gets_the_shared_settings_or_a_warning(tmp_path):
+def test_own_cluster_gets_the_shared_settings_only_if_its_mark_asks(tmp_path):
     (tmp_path / "test_application.py").write_text(TESTS_WITH_SETTINGS)
     (tmp_path / "setup.yaml").write_text("schemas: {orders-value: order.avsc}")
     (tmp_path / "order.avsc").write_text('"string"')
 
     output = run_application_tests(tmp_path, "-W", "error")
 
-    assert "3 passed, 2 warnings" in output, output
-    assert "does not get schema.registry.enable of millstream_settings" in output
+    assert "2 passed, 1 warning" in output, output
     assert "the mark kafka_topic has no effect" in output
 
 
