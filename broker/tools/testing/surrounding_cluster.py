@@ -47,10 +47,10 @@ class SurroundingCluster(Cluster):
         texts = setting_texts(settings)
         found = _ask_cluster(self.directory, command="configure", settings=texts, pid=os.getpid())
         self.bootstrap, self.schema_registry = found["bootstrap"], found["schema_registry"]
-        self._needs_other_login = found.get("needs_other_login", False)
+        self._needs_other_login = found["needs_other_login"]
         if overruled := found["overruled"]:
             warn(f"`millstream cluster run` overrules {', '.join(overruled)} of millstream_settings")
-        for node in found.get("outdated", ()):  # `cluster run` of 0.8.0 does not report them
+        for node in found["outdated"]:
             reason = "no majority of the nodes runs" if node in found["serving"] else "it is paused"
             warn(f"node {node} gets millstream_settings only at its next start, because {reason}")
         try:

@@ -67,8 +67,7 @@ class ClusterRequests:
                     cluster.resume(node_id)
             case "configure":
                 self._configure(request.get("settings", {}))
-                if "pid" in request:  # the pytest plugin of 0.8.0 sends none
-                    self._user_pids.add(request["pid"])
+                self._user_pids.add(request["pid"])
             case "release":
                 self._user_pids = {pid for pid in self._user_pids if pid != request.get("pid") and _is_alive(pid)}
                 if not self._user_pids:
