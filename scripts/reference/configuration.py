@@ -162,8 +162,6 @@ but differ, and values that the other role overrules. `super.users` and secrets 
 - Environment variables have the escapes of these files, as in Kafka's images: `\\n` is a line break and `\\\\` a
   backslash. So a PEM text fits in one line.
 
-<a id="passwords-with-other-letters"></a>
-
 ### Non-ASCII passwords
 
 | mechanism | `pässwörd` in a client's file |

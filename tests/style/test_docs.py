@@ -101,10 +101,9 @@ def test_manual_uses_the_words_of_kafka() -> None:
 
 
 def anchors(text: str) -> set[str]:
-    """The anchors that GitHub gives to headings, and those that a page sets itself."""
+    """The anchors that GitHub gives to headings."""
     headings = re.findall(r"^#+ (.+)$", text, re.MULTILINE)
-    own = re.findall(r'<a id="([^"]+)">', text)
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}.union(own)
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 def without_code(text: str) -> str:
