@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Mapping
+from datetime import timedelta
 from fractions import Fraction
 
 # A longer text is no amount. Converting it would take time, and the text can come from anybody.
@@ -28,6 +29,16 @@ def duration_ms(text: str) -> int | None:
     parts = _PART.findall(text) if len(text) <= AMOUNT_CHARACTERS_MAX else []
     numbers = [number for part in parts if (number := plain_number(part, "ms")) is not None]
     return sum(numbers) if parts and "".join(parts) == text and len(numbers) == len(parts) else None
+
+
+def iso_duration_ms(text: str) -> int | None:
+    """The milliseconds of an ISO 8601 duration, such as `P1DT12H`. None for any other text, or millions of years."""
+    import msgspec  # most commands start without it
+
+    try:
+        return None if text.startswith("-") else round(msgspec.convert(text, timedelta).total_seconds() * 1000)
+    except msgspec.ValidationError:
+        return None
 
 
 def relative_time_ms(text: str) -> int | None:

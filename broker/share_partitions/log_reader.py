@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import sys
 from bisect import bisect_left
 from collections import deque
@@ -15,6 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
+from millstream.broker.amounts import iso_duration_ms
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.event_loop.slices import Steps
@@ -41,9 +41,6 @@ UNPACKED_BYTES_MAX = 256 * 1024 * 1024
 # The timestamp of records that a producer wrote without one. It also stands for no limit.
 NO_TIMESTAMP = -1
 EARLIEST, LATEST = "earliest", "latest"
-# A duration of ISO 8601 as in share.auto.offset.reset, for example by_duration:P1DT12H.
-_DURATION = re.compile(r"by_duration:P(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:(\d+(?:\.\d+)?)S)?)?")
-_SECONDS = (86_400, 3_600, 60, 1)
 
 
 class LogReader:
@@ -122,7 +119,7 @@ class LogReader:
             return partition.log_start_offset
         if reset == LATEST:
             return end_offset
-        found = partition.log.offset_for_timestamp(now_ms - duration_ms(reset), max_offset=end_offset)
+        found = partition.log.offset_for_timestamp(start_time_ms(reset, now_ms), max_offset=end_offset)
         return end_offset if found is None else found.offset
 
     def cache_first_offset(self, config: GroupConfig, now_ms: int) -> Steps[None]:
@@ -135,7 +132,7 @@ class LogReader:
         reset = config.share_auto_offset_reset
         if self.remote is None or reset in (EARLIEST, LATEST):
             return None
-        return self.remote.search(now_ms - duration_ms(reset))
+        return self.remote.search(start_time_ms(reset, now_ms))
 
     def cancel_remote_read(self) -> None:
         if self.remote is not None:
@@ -180,12 +177,10 @@ def isolation_of(config: GroupConfig) -> IsolationLevel:
     return IsolationLevel.READ_COMMITTED if is_committed else IsolationLevel.READ_UNCOMMITTED
 
 
-def duration_ms(reset: str) -> int:
-    """The duration of share.auto.offset.reset=by_duration:…"""
-    match = _DURATION.fullmatch(reset)
-    assert match is not None, f"the setting was validated, but it is {reset!r}"
-    parts = zip(match.groups(), _SECONDS, strict=True)
-    return round(sum(float(number) * seconds for number, seconds in parts if number) * 1000)
+def start_time_ms(reset: str, now_ms: int) -> int:
+    """The time that share.auto.offset.reset=by_duration:… means. A valid setting can be too long for the parser."""
+    ago_ms = iso_duration_ms(reset.removeprefix("by_duration:"))
+    return 0 if ago_ms is None else now_ms - ago_ms
 
 
 class RemoteReads:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import math
-import re
 from dataclasses import dataclass, field
 
+from millstream.broker.amounts import duration_ms
 from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.payload import (
     IDENTITY_BYTES,
@@ -25,16 +25,13 @@ CLIENTS = ("raw", "librdkafka")
 METADATA_STEPS = ("create", "auto-create", "delete", "create-delete")
 COMPRESSIONS = tuple(codec.name.lower() for codec in Compression)
 
-_DURATION = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h)?")
-_SECONDS = {"ms": 0.001, "s": 1.0, None: 1.0, "m": 60.0, "h": 3600.0}
-
 
 def parse_duration(text: str) -> float:
     """Parse `500ms`, `60s`, `5m`, `2h` or a number of seconds. Returns seconds."""
-    match = _DURATION.fullmatch(text.strip())
-    if match is None:
+    total_ms = duration_ms(text.strip() + ("s" if text.strip()[-1:].isdigit() else ""))
+    if total_ms is None:
         raise BenchError(f"invalid duration {text!r}: use for example 500ms, 60s, 5m or 2h")
-    return float(match[1]) * _SECONDS[match[2]]
+    return total_ms / 1000
 
 
 def parse_acks(text: str) -> int:

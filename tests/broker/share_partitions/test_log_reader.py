@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from millstream.broker.log import AbortedTransaction
-from millstream.broker.share_partitions.log_reader import divided, duration_ms, scan
+from millstream.broker.share_partitions.log_reader import divided, scan, start_time_ms
 from millstream.broker.share_partitions.record_locks import Acquired
 from millstream.broker.share_partitions.record_ranges import Span
 from millstream.protocol.records import ControlType, Record, build_batch, end_transaction_marker, stamp
@@ -64,7 +64,12 @@ def test_long_ranges_are_divided_at_the_borders_of_batches() -> None:
 
 @pytest.mark.parametrize(
     ("reset", "expected_ms"),
-    [("by_duration:PT1H", 3_600_000), ("by_duration:P1DT2M", 86_520_000), ("by_duration:PT1.5S", 1_500)],
+    [
+        ("by_duration:PT1H", 3_600_000),
+        ("by_duration:P1DT2M", 86_520_000),
+        ("by_duration:PT1.5S", 1_500),
+        ("by_duration:P99999999999D", 10**9),
+    ],
 )
 def test_duration_of_the_offset_reset(reset: str, expected_ms: int) -> None:
-    assert duration_ms(reset) == expected_ms
+    assert start_time_ms(reset, 10**9) == 10**9 - expected_ms

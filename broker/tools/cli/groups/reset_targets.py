@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from datetime import timedelta
 from typing import Annotated
 
 import typer
 
-from millstream.broker.amounts import duration_ms
+from millstream.broker.amounts import duration_ms, iso_duration_ms
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, first_offsets, offsets_at, within_range
@@ -19,8 +17,6 @@ from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import parse_time_ms
 from millstream.broker.tools.cli.output import partition_names, say
 from millstream.protocol import TopicPartition
-
-_DURATION = re.compile(r"P(?:(\d+)D)?(?:T(?=\d)(?:(\d+)H)?(?:(\d+)M)?(?:(\d+(?:\.\d+)?)S)?)?")
 
 
 class NoOffsets(ClientError):
@@ -137,16 +133,10 @@ def _milliseconds(duration: str) -> int:
     """Parse an ISO 8601 duration such as P1DT12H. Under our own names, `30m` works too."""
     if not current_tool() and (total_ms := duration_ms(duration)) is not None:
         return total_ms
-    match = _DURATION.fullmatch(duration.upper())
-    if match is None or not any(match.groups()):
-        raise typer.BadParameter(
-            f"{duration!r} must have the form PnDTnHnMnS, such as PT30M", param_hint="--by-duration"
-        )
-    days, hours, minutes, seconds = [float(number or 0) for number in match.groups()]
-    try:
-        return round(timedelta(days, seconds, hours=hours, minutes=minutes).total_seconds() * 1000)
-    except OverflowError:
-        raise typer.BadParameter(f"{duration!r} is too long", param_hint="--by-duration") from None
+    if (total_ms := iso_duration_ms(duration)) is None:
+        reason = f"{duration!r} must have the form PnDTnHnMnS, such as PT30M"
+        raise typer.BadParameter(reason, param_hint="--by-duration")
+    return total_ms
 
 
 def _require_committed(partitions: Sequence[TopicPartition], committed: Mapping[TopicPartition, int]) -> None:

@@ -142,6 +142,7 @@ def test_groups_without_offsets_are_left_out_of_all_groups(
         (["a", "--all-topics"], "exactly one of"),
         (["a", "--all-topics", "--by-duration", "30"], "PnDTnHnMnS"),
         (["a", "--all-topics", "--by-duration", "PT"], "PnDTnHnMnS"),
+        (["a", "--all-topics", "--by-duration=-PT1H"], "PnDTnHnMnS"),
         (["--all-topics", "--to-current"], "--all-groups"),
         (["a", "--all-groups", "--all-topics", "--to-current"], "--all-groups"),
     ],
