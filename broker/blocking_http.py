@@ -1,6 +1,6 @@
 """The HTTP client for commands and worker threads. The event loop uses network/http_client.py.
 
-It is made of the parts of urllib, which knows the proxy settings of the system and reads `file:` addresses.
+urllib3 sends the requests. Its errors repeat the address, which may be secret, so callers get their causes instead.
 """
 
 from __future__ import annotations
@@ -10,13 +10,13 @@ import urllib.request
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
-from email.message import Message
 from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException, HTTPMessage, HTTPResponse, HTTPSConnection
+from http.client import HTTPException
 from typing import IO, Any
 from urllib.error import HTTPError, URLError
+from urllib.parse import unquote, urljoin, urlsplit
 
-from millstream.broker.hosts import certificate_name, resolver_name
+from millstream.broker.hosts import resolver_name
 
 REDIRECTS_MAX = 10
 # What a request raises. ValueError is for an address or a header that cannot be sent.
@@ -48,44 +48,55 @@ class HttpClient:
         self, method: str, url: str, *, headers: Mapping[str, str] | None = None, body: bytes | None = None
     ) -> Iterator[Response]:
         """Yields the response with any status, before its content is read. Raises one of FAILURES."""
-        opener = self._opener()
-        # Some firewalls on the internet refuse requests without urllib's header User-Agent.
-        request = urllib.request.Request(url, body, dict(opener.addheaders) if self.uses_proxy else {}, method=method)
-        for name, value in (headers or {}).items():
-            request.add_unredirected_header(name, value)
-        try:
-            answer = opener.open(request, timeout=min(self.timeout_s, self.connect_timeout_s or self.timeout_s))
-        except HTTPError as error:
-            answer = error
-        with closing(answer):
-            # A file has no status.
-            yield Response(answer.status or HTTPStatus.OK, getattr(answer, "reason", ""), answer.headers, answer)
+        if url.lower().startswith("file:"):
+            with urllib.request.urlopen(url) as file:
+                yield Response(HTTPStatus.OK, "", file.headers, file)
+            return
+        for redirects_left in range(REDIRECTS_MAX if self.follows_redirects else 0, -1, -1):
+            with closing(self._send(method, url, headers, body)) as answer:
+                location = redirects_left and answer.get_redirect_location()
+                if not location or urlsplit(urljoin(url, location)).scheme not in ("https", urlsplit(url).scheme):
+                    yield Response(answer.status, answer.reason, answer.headers, answer)
+                    return
+            method, url, headers, body = "GET", urljoin(url, location), None, None
 
-    def _opener(self) -> urllib.request.OpenerDirector:
-        handlers = [
-            _Connector(self),
-            urllib.request.FileHandler(),
-            urllib.request.DataHandler(),
-            urllib.request.FTPHandler(),
-            urllib.request.UnknownHandler(),
-            urllib.request.HTTPErrorProcessor(),
-            urllib.request.HTTPDefaultErrorHandler(),
-        ]
-        if self.uses_proxy:
-            handlers.append(urllib.request.ProxyHandler())
-        if self.follows_redirects:
-            handlers.append(_Redirects())
-        opener = urllib.request.OpenerDirector()
-        for handler in handlers:
-            opener.add_handler(handler)
-        return opener
+    def _send(self, method: str, url: str, headers: Mapping[str, str] | None, body: bytes | None) -> Any:
+        import urllib3
+
+        parts = urlsplit(url)
+        if parts.scheme not in ("http", "https"):
+            raise ValueError("the address must begin with https://, http:// or file:")
+        connect_s = min(self.timeout_s, self.connect_timeout_s or self.timeout_s)
+        options: dict[str, Any] = {"timeout": urllib3.Timeout(connect=connect_s, read=self.timeout_s), "retries": False}
+        if parts.scheme == "https":
+            tls = self.tls or system_tls()
+            options |= {"ssl_context": tls, "assert_hostname": None if tls.check_hostname else False}
+        proxy = urllib.request.getproxies().get(parts.scheme) if self.uses_proxy else None
+        pool: urllib3.ProxyManager | urllib3.HTTPConnectionPool
+        with _plain_errors():
+            if proxy and not urllib.request.proxy_bypass(parts.netloc):
+                proxy = proxy if "://" in proxy else f"http://{proxy}"
+                login = urllib3.make_headers(proxy_basic_auth=unquote(urllib3.util.parse_url(proxy).auth or "") or None)
+                pool = urllib3.ProxyManager(proxy, proxy_headers=login, **options)
+            else:
+                host = resolver_name(parts.hostname or "")
+                pool = urllib3.PoolManager(**options).connection_from_host(host, parts.port, parts.scheme)
+                # Given a whole address, urllib3 would remove a part of the path such as `..`, which can be a name.
+                url = (parts.path or "/") + (parts.query and f"?{parts.query}")
+            try:
+                return pool.urlopen(
+                    method, url, body=body, headers=headers, redirect=False, preload_content=False, decode_content=False
+                )
+            finally:
+                if self.tls:  # urllib3 announces HTTP in the context, which connections to brokers may share
+                    self.tls.set_alpn_protocols([])
 
 
 @dataclass(frozen=True, slots=True)
 class Response:
     status: int
     reason: str
-    headers: Message
+    headers: Any
     _content: IO[bytes]
 
     def require_success(self) -> None:
@@ -95,13 +106,12 @@ class Response:
 
     def read(self, bytes_max: int) -> bytes:
         """The content. Raises ResponseTooLarge, or another of FAILURES."""
-        if self._content.closed:  # the content of a redirect is dropped
-            return b""
-        content = self._content.read(bytes_max + 1)
+        with _plain_errors():
+            content = self._content.read(bytes_max + 1)
         if len(content) > bytes_max:
             raise ResponseTooLarge("the response is too large")
         # With a size, `read` does not report that the connection ended before Content-Length was reached.
-        if getattr(self._content, "length", None):
+        if getattr(self._content, "length_remaining", None):
             raise HTTPException("the response is incomplete")
         return content
 
@@ -132,58 +142,15 @@ def cause_of(error: BaseException) -> str:
     return getattr(cause, "strerror", None) or type(error).__name__
 
 
-class _Connection(HTTPConnection):
-    """An HTTP connection that switches from the connect timeout to `connected_timeout_s` once it is connected."""
+@contextmanager
+def _plain_errors() -> Iterator[None]:
+    """Replace an error of urllib3 with the error of the socket, of TLS or of HTTP that caused it."""
+    from urllib3.exceptions import HTTPError as LibraryError
 
-    def __init__(self, host: str, *, connected_timeout_s: float, **options: Any) -> None:
-        super().__init__(host, **options)
-        self._connected_timeout_s = connected_timeout_s
-
-    def connect(self) -> None:
-        self._open_socket()
-        self.sock.settimeout(self._connected_timeout_s)
-
-    def _open_socket(self) -> None:
-        self.host = resolver_name(self.host)
-        HTTPConnection.connect(self)
-
-
-class _TlsConnection(_Connection, HTTPSConnection):
-    """Unlike its base class, it leaves out a final dot of the host when it checks the certificate."""
-
-    _context: ssl.SSLContext
-    _tunnel_host: str | None
-
-    def _open_socket(self) -> None:
-        name = certificate_name(self._tunnel_host or self.host)
-        super()._open_socket()
-        self.sock = self._context.wrap_socket(self.sock, server_hostname=name)
-
-
-class _Connector(urllib.request.AbstractHTTPHandler):
-    """Opens http and https addresses. Unlike urllib's own handlers, it does not guess a Content-Type."""
-
-    def __init__(self, client: HttpClient) -> None:
-        super().__init__()
-        self._client = client
-
-    def http_open(self, request: urllib.request.Request) -> HTTPResponse:
-        return self._open(_Connection, request)
-
-    def https_open(self, request: urllib.request.Request) -> HTTPResponse:
-        return self._open(_TlsConnection, request, context=self._client.tls or system_tls())
-
-    def _open(self, connection: Any, request: urllib.request.Request, **options: Any) -> HTTPResponse:
-        return self.do_open(connection, request, connected_timeout_s=self._client.timeout_s, **options)
-
-
-class _Redirects(urllib.request.HTTPRedirectHandler):
-    max_redirections = REDIRECTS_MAX
-
-    def redirect_request(
-        self, req: urllib.request.Request, fp: IO[bytes], code: int, msg: str, headers: HTTPMessage, newurl: str
-    ) -> urllib.request.Request | None:
-        fp.close()  # urllib would read the content of the redirect without a limit
-        if req.type == "https" and not newurl.lower().startswith("https:"):
-            return None
-        return super().redirect_request(req, fp, code, msg, headers, newurl)
+    try:
+        yield
+    except LibraryError as error:
+        cause: BaseException | None = error
+        while isinstance(cause, LibraryError):
+            cause = cause.__cause__ or cause.__context__
+        raise (cause if isinstance(cause, OSError | HTTPException) else HTTPException(type(error).__name__)) from None

@@ -33,6 +33,7 @@ TESTS = {
     "regex": ["tests/broker/test_patterns.py", "tests/broker/test_limited_patterns.py"],
     "sortedcontainers": ["tests/broker/share_coordinator"],
     "h11": ["tests/broker/network/test_http_server.py"],
+    "urllib3": ["tests/broker/test_http_clients.py"],
     "typer": ["tests/broker/tools/cli/test_kafka_cli_compat.py", "tests/broker/tools/cli/test_failures.py"],
     "rich": ["tests/broker/tools/cli/test_help.py"],
     "cryptography": ["tests/broker/tools/cli/test_local_security.py", "tests/broker/security/test_trust_stores.py"],

@@ -49,6 +49,6 @@ def retried(request: Callable[[], T]) -> T:
 
 def advice_for(error: BaseException) -> str:
     """A sentence to append to the reason of a failed request, or nothing."""
-    if isinstance(getattr(error, "reason", None), ssl.SSLCertVerificationError):
+    if isinstance(error, ssl.SSLCertVerificationError):
         return '. For a private certificate authority, add ssl.truststore.location="FILE" to sasl.jaas.config'
     return ""

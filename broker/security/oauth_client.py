@@ -21,7 +21,7 @@ from base64 import b64encode
 from collections.abc import Callable, Mapping
 from urllib.parse import quote_plus, urlencode, urlsplit
 
-from millstream.broker.blocking_http import FAILURES
+from millstream.broker.blocking_http import FAILURES, reason_of
 from millstream.broker.config import ConfigError
 from millstream.broker.config.listener_security import refuse_login_in
 from millstream.broker.security.identity_provider import advice_for, provider_client, retried
@@ -98,7 +98,7 @@ class TokenSource:
                 self._renewed_at_s = min(self._clock_s() + RENEWAL_PAUSE_S, self._expires_at_s)
                 return
             place = urlsplit(self._url).hostname or "its file"
-            reason = getattr(error, "reason", None) or getattr(error, "strerror", None) or "no valid answer"
+            reason = reason_of(error) if isinstance(error, OSError) else "no valid answer"
             raise LoginFailed(f"there is no token from {place}: {reason}{advice_for(error)}") from None
         now_s = self._clock_s()
         self._renewed_at_s, self._expires_at_s = now_s + RENEWED_AFTER * valid_s, now_s + valid_s

@@ -7,6 +7,7 @@ import socket
 import ssl
 import subprocess
 import sys
+from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -114,6 +115,22 @@ def test_certificate_of_the_server_is_checked():
         assert RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=trusting).get("/subjects") == [1]
 
 
+@pytest.mark.parametrize("checks_name", [True, False])
+def test_name_is_checked_as_the_context_says_and_brokers_are_not_offered_http(checks_name):
+    authority = trustme.CA()
+    own, trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    authority.issue_cert("other.test").configure_cert(own)
+    own.set_alpn_protocols(["http/1.1"])
+    authority.configure_trust(trusting)
+    trusting.check_hostname = checks_name
+    with serving(answer(), answer(), tls=own) as server:
+        with pytest.raises(ssl.SSLError, match="mismatch") if checks_name else nullcontext():
+            get(server.url, client=HttpClient(timeout_s=TIMEOUT_S, tls=trusting))
+        plain = socket.create_connection(("127.0.0.1", server.server_port))
+        with trusting.wrap_socket(plain, server_hostname="other.test") as connection:
+            assert connection.selected_alpn_protocol() is None
+
+
 def test_redirect_never_leaves_https():
     authority = trustme.CA()
     own, trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -121,7 +138,7 @@ def test_redirect_never_leaves_https():
     authority.configure_trust(trusting)
     client = HttpClient(timeout_s=TIMEOUT_S, tls=trusting, follows_redirects=True)
     with serving() as plain, serving(redirect("/keys"), redirect(plain.url), tls=own) as server:
-        assert get(server.url, client=client) == (302, b"")
+        assert get(server.url, client=client) == (302, b"{}")
         assert (len(server.requests), plain.requests) == (2, [])
 
 
@@ -158,7 +175,7 @@ def test_redirect_is_followed_without_headers_and_body(status):
 def test_redirects_end_at_the_limit_and_never_lead_to_a_file(tmp_path):
     (file := tmp_path / "secret").write_bytes(b"secret")
     with serving(*[redirect(f"/{number}") for number in range(REDIRECTS_MAX + 1)], redirect(file.as_uri())) as server:
-        assert get(server.url, client=FOLLOWING) == (302, b"")
+        assert get(server.url, client=FOLLOWING) == (302, b"{}")
         assert len(server.requests) == REDIRECTS_MAX + 1
         assert get(server.url, client=FOLLOWING) == (302, b"{}")
 
@@ -198,9 +215,9 @@ def test_source_of_keys_may_redirect_and_its_failure_is_explained(sent, reason):
 def test_registry_gets_the_login_and_the_path_of_its_address():
     with serving(answer()) as server:
         url = server.url.replace("//", "//alice:a%40b@") + "/registry/"
-        RegistryClient(url, timeout_s=TIMEOUT_S, tls=None).ask("POST", "/subjects/a%2Fb?deleted=true", [1])
+        RegistryClient(url, timeout_s=TIMEOUT_S, tls=None).ask("POST", "/subjects/a%2Fb/..?deleted=true", [1])
     [request] = server.requests
-    assert (request.path, request.body) == ("/registry/subjects/a%2Fb?deleted=true", b"[1]")
+    assert (request.path, request.body) == ("/registry/subjects/a%2Fb/..?deleted=true", b"[1]")
     assert request.headers["Authorization"] == "Basic YWxpY2U6YUBi"
     assert request.headers["Host"] == f"127.0.0.1:{server.server_port}"
 
@@ -225,6 +242,18 @@ def test_proxy_for_https_sees_no_login(monkeypatch):
     [request] = proxy.requests
     assert (request.command, request.path) == ("CONNECT", f"127.0.0.1:{server.server_port}")
     assert "Authorization" not in request.headers
+
+
+def test_login_of_the_proxy_is_sent_to_it_and_never_shown(monkeypatch):
+    client = HttpClient(timeout_s=TIMEOUT_S, uses_proxy=True)
+    with serving(answer()) as proxy, serving() as server:
+        monkeypatch.setenv("http_proxy", proxy.url.replace("http://", "alice:a%40b@"))
+        get(server.url, client=client)
+        monkeypatch.setenv("http_proxy", proxy.url.replace("//", "//alice:secret/@"))
+        with pytest.raises(FAILURES) as failure:
+            get(f"{server.url}/?secret", client=client)
+    assert proxy.requests[0].headers["Proxy-Authorization"] == "Basic YWxpY2U6YUBi"
+    assert "secret" not in str(failure.value)
 
 
 def test_registry_and_control_port_are_asked_without_the_proxy(monkeypatch):

@@ -166,7 +166,7 @@ class Collector:
         """Returns how many data points were rejected, and why."""
         with _CLIENT.request("POST", self._url + self._query, headers=self._headers, body=metrics) as response:
             response.require_success()
-            kind = response.headers.get_content_type()
+            kind = response.headers.get("Content-Type", "").partition(";")[0].strip().lower()
             if kind == "text/html":
                 raise _Refused("it answers with a web page, such as the login page of a proxy")
             try:

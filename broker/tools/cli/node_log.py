@@ -31,3 +31,4 @@ def log_to_stderr(level: str, process: str = "") -> None:
     )
     handler.addFilter(lambda record: (record.name, record.msg) != ("asyncio", _LATE_WRITE))
     logging.basicConfig(level=level, handlers=[handler], force=True)
+    logging.getLogger("urllib3").propagate = False  # it logs the queries of addresses, which may be secret

@@ -44,6 +44,7 @@ OF_OTHERS = {
     "rich",
     "tempfile",
     "typer",
+    "urllib3",
     "xml",
     "zipfile",
 }
