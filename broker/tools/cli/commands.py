@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Mapping, Sequence
 from functools import cache
 from importlib import import_module
@@ -102,7 +103,7 @@ def _app_with(imported: tuple[str, ...]) -> typer.Typer:
         no_args_is_help=True,
         # Typer's stack traces show the values of variables, which may be secrets.
         pretty_exceptions_enable=False,
-        context_settings={"help_option_names": ["--help", "-h"]},
+        context_settings={"help_option_names": ["--help", "-h"], "max_content_width": sys.maxsize},
         help="A Kafka-compatible broker, and client tools for any Kafka-compatible broker.",
         epilog="To try it, run: millstream serve. In another terminal, run: echo hello | millstream produce greetings; "
         "millstream consume greetings. Every command has --help with examples.",

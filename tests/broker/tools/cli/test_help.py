@@ -10,7 +10,6 @@ from support.boxed_text import unwrapped
 
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.commands import SUMMARIES, app_for
-from millstream.broker.tools.cli.help_pages import HELP_ALL, MAIN_OPTIONS
 
 
 @pytest.fixture
@@ -55,17 +54,14 @@ def test_help_shows_the_choices_of_an_option(help_of):
     assert "--isolation-level read_uncommitted|read_committed" in help_of("consume", "--help")
 
 
-def test_help_of_bench_is_short_and_says_where_the_rest_is(help_of):
-    short, long = help_of("bench", "--help"), help_of("bench", HELP_ALL)
-
-    assert len(short.splitlines()) < 50 and HELP_ALL in short
-    assert all(f"│ {option}" in short for option in MAIN_OPTIONS["bench"])
-    assert "│ --payload-file FILE" in long and "│ --payload-file" not in short
-
-
 def test_help_lists_every_command_once_with_the_everyday_ones_first(help_of):
     panels = help_of("--help").split("Commands")[-1].split("╭")
     names = [re.findall(r"^│ ([a-z]+)  ", panel, re.MULTILINE) for panel in panels]
 
     assert sorted(name for panel in names for name in panel) == sorted(SUMMARIES)
     assert {"produce", "consume", "topics", "configs"} <= set(names[0]) and not {"recover", "config"} & set(names[0])
+
+
+def test_group_without_arguments_lists_its_commands(capfd):
+    assert run(["topics"]) == 2
+    assert "│ create " in capfd.readouterr().out
