@@ -16,8 +16,6 @@ from collections.abc import Callable
 from functools import cache
 from typing import Any
 
-from millstream.broker.text import marked_encoding
-
 # The size limit of a file, far more than a configuration needs. If a user names the wrong file, such as a large log
 # file, it is refused and does not fill the memory.
 FILE_BYTES_MAX = 16 * 1024 * 1024
@@ -44,12 +42,11 @@ def read_latin_1_file(path: str) -> str:
 
 
 def decode_text(data: bytes) -> str:
-    """Decode UTF-8, or the encoding that a byte order mark names. Raises TextFileError."""
-    encoding, mark = marked_encoding(data)
+    """Decode UTF-8, UTF-16 or UTF-32, without a byte order mark in the result. Raises TextFileError."""
     try:
-        return data[len(mark) :].decode(encoding)
-    except UnicodeDecodeError:
-        line = data.count(b"\n", 0, _first_error(data)) + 1
+        return data.decode(json.detect_encoding(data))
+    except UnicodeDecodeError as error:
+        line = error.object.count(b"\n", 0, error.start) + 1
         raise TextFileError(f"is not UTF-8 text (line {line}): save it in this encoding") from None
 
 
@@ -73,14 +70,6 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         repeated = next(name for name, count in Counter(name for name, _ in pairs).items() if count > 1)
         raise ValueError(f'an object has "{repeated}" twice')
     return fields
-
-
-def _first_error(data: bytes) -> int:
-    try:
-        data.decode()
-    except UnicodeDecodeError as error:
-        return error.start
-    return 0
 
 
 def _read(path: str) -> bytes:

@@ -20,6 +20,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import hmac
+import json
 import re
 import struct
 from collections.abc import Iterable, Iterator, Sequence
@@ -27,7 +28,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from millstream.broker.security.der import MALFORMED, Element, issuer_of, object_id, read_element, subject_of
-from millstream.broker.text import marked_encoding
 
 _JKS_MAGIC = bytes.fromhex("FEEDFEED")
 _DER_SEQUENCE = b"\x30"
@@ -141,9 +141,7 @@ def _comparable(name: str) -> str:
 
 
 def _read_pem(data: bytes) -> str:
-    encoding, _ = marked_encoding(data)
-    # Only comments can have characters that are not ASCII, so any encoding that contains ASCII will do.
-    text = pem_text(data.decode("latin-1" if encoding == "utf-8" else encoding, "replace"))
+    text = pem_text(data.decode(json.detect_encoding(data), "replace"))  # only comments can be other than ASCII
     if not text:
         raise StoreError("it is neither PEM, PKCS12 nor JKS")
     return text

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import codecs
+import json
 import re
 import sys
 from collections.abc import Sequence
@@ -17,7 +17,6 @@ from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, descr
 from millstream.broker.client.users import alter_user as send_alter
 from millstream.broker.config.text_files import TextFileError, decode_text
 from millstream.broker.security import ITERATIONS_MAX, ITERATIONS_MIN
-from millstream.broker.text import marked_encoding
 from millstream.broker.tools.cli.kafka_tools import configs_output
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import Json
@@ -184,25 +183,15 @@ def _read_password(user: str) -> str:
     if sys.stdin.isatty():
         return str(typer.prompt(f"Password for {user}", hide_input=True, confirmation_prompt=True, err=True))
     data = sys.stdin.buffer.readline(PASSWORD_BYTES_MAX)
-    if marked_encoding(data)[0] != "utf-8":
+    if not json.detect_encoding(data).startswith("utf-8"):
         data += sys.stdin.buffer.read(PASSWORD_BYTES_MAX)  # in UTF-16, a line does not end with the byte of \n
     try:
-        password = _as_text(data).partition("\n")[0].rstrip("\r")
+        password = decode_text(data).partition("\n")[0].rstrip("\r")
     except TextFileError as error:
         raise typer.BadParameter(f"the password on standard input {error}") from None
     if not password:
         raise typer.BadParameter("the password on standard input is empty")
     return password
-
-
-def _as_text(data: bytes) -> str:
-    """Decode the input. A file is usually UTF-8, also on a system with another encoding. Raises TextFileError."""
-    try:
-        return decode_text(data)
-    except TextFileError:
-        if codecs.lookup(sys.stdin.encoding).name == "utf-8":
-            raise
-        return data.decode(sys.stdin.encoding, "replace")
 
 
 def _write_first_users(data: Path, user: str, password: str, mechanisms: Sequence[Mechanism], iterations: int) -> None:
