@@ -14,11 +14,16 @@ from millstream.broker.tools.cli.app import run
 DAY_MS = 24 * 3600 * 1000
 # With three partitions, the key c7 belongs into these.
 OF_JAVA, OF_LIBRDKAFKA = 2, 0
+SETTINGS = {
+    "group.initial.rebalance.delay.ms": "0",
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "allow.everyone.if.no.acl.found": "true",
+}
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    with ThreadNode(tmp_path_factory.mktemp("node"), {"group.initial.rebalance.delay.ms": "0"}) as running:
+    with ThreadNode(tmp_path_factory.mktemp("node"), SETTINGS) as running:
         yield running
 
 
@@ -229,6 +234,20 @@ def test_record_is_written_when_retention_keeps_it_or_its_loss_is_accepted(
     command(f"produce T --format json --file F {options}", lines)
 
     assert counts(node, topic) == [1]
+
+
+def test_user_who_may_only_write_must_confirm_tombstones_and_old_records(node, command, topic):
+    node.create(topic, partitions=3)
+    command("acls create --allow User:ANONYMOUS --producer --topic T")
+
+    command("produce T -K:", "c7:first\n")
+    command("produce T -K:", "c7:second\n")
+    command("produce T --format json", aged(6))
+    assert "cannot be read" in command("produce T -K: --tombstones", "c7:\n", code=1).err
+    assert "cannot be read" in command("produce T --format json", aged(8), code=1).err
+    command("produce T -K: --tombstones --partitioner java", "c7:\n")
+
+    assert counts(node, topic) == [1, 0, 3]
 
 
 # --- lines that are not meant as records ---
