@@ -13,6 +13,10 @@
 | user, NAME | the mechanisms, and the password, hashed as for SCRAM |
 | acl, its fields | empty |
 | quota, KEY, the entity | the value |
+| altered, TOPIC, KEY | empty: this retention setting has changed in the cluster since the node's start |
+
+A start shortens a retention only if the topic has kept the value that the file had before. Otherwise somebody may have
+applied the new file already, and then raised the retention again, even to its former value.
 
 A node may lack this record although its cluster has had the file: its disk is new, or its release wrote none. It cannot
 tell an operator's change from a change of the file then. So it only creates missing topics, schemas and seed data.
@@ -32,17 +36,34 @@ import msgspec
 
 from millstream.broker.client.quotas import Entity
 from millstream.broker.client.users import ITERATIONS_DEFAULT
-from millstream.broker.config import BrokerConfig
+from millstream.broker.config import BrokerConfig, effective_topic_configs
 from millstream.broker.config.node_settings import SETUP_FILE
 from millstream.broker.extensions.setup.description import RecordsFile, Setting, Setup, SetupError, Subject, Topic
-from millstream.broker.metadata import SCHEMAS, MetadataImage, PublishedSettings, is_internal, settings_by_node
+from millstream.broker.metadata import (
+    SCHEMAS,
+    MetadataDelta,
+    MetadataImage,
+    PublishedSettings,
+    is_internal,
+    settings_by_node,
+)
 from millstream.broker.metadata.rebuilt import is_rebuilt
+from millstream.broker.metadata.records import RESOURCE_TOPIC
 from millstream.broker.security import Acl
 from millstream.wal import Filesystem, StorageError, read_checked, write_checked
 
 logger = logging.getLogger(__name__)
 
 FILE_NAME = "applied-setup"
+
+# The settings by which a topic loses records.
+RETENTION_SETTINGS = (
+    "cleanup.policy",
+    "retention.ms",
+    "retention.bytes",
+    "delete.retention.ms",
+    "min.compaction.lag.ms",
+)
 
 Key: TypeAlias = tuple[str, ...]
 
@@ -54,25 +75,25 @@ class _Stored(msgspec.Struct, frozen=True):
 
 
 class AppliedSetup:
-    """Compares a set-up file with what this node has applied. The constructor and `store` wait for the disk.
+    """Compares a set-up file with what this node has applied. The constructor, `store` and `note` wait for the disk.
 
     `former` is the metadata that the data directory had before this start, and `image` the present one."""
 
     def __init__(
         self, setup: Setup, filesystem: Filesystem, config: BrokerConfig, *, former: MetadataImage, image: MetadataImage
     ) -> None:
-        self._setup, self._filesystem, self._cluster_id = setup, filesystem, image.cluster_id
+        self._setup, self._filesystem, self._config, self._cluster_id = setup, filesystem, config, image.cluster_id
         self._path = f"{config.data_directory}/{FILE_NAME}"
         stored = self._read(former)
         self._salt = secrets.token_bytes(16) if stored is None else stored.salt
         self._wanted = dict(_entries(setup, self._salt))
         if stored is not None:
             self._applied = dict(stored.entries)
+            self._written: Mapping[Key, str] = self._applied
         else:
             is_known = _may_have_had_file(config, former, image)
             self._applied = {key: it for key, it in self._wanted.items() if is_known and not _only_creates(key, image)}
             self._write(self._applied)  # so that the next start completes an interrupted one
-        self._is_only_node = stored is not None and _setup_files(image).keys() <= {config.node_id}
         self._changed = {key for key, value in self._wanted.items() if self._applied.get(key) != value}
 
     def changes(self, image: MetadataImage) -> Setup:
@@ -104,14 +125,32 @@ class AppliedSetup:
         if (entries := {key: value for key, value in self._wanted.items() if key not in left}) != self._applied:
             self._write(entries)
 
+    def altered_retentions(self, delta: MetadataDelta, image: MetadataImage) -> list[Key]:
+        """The entries for `note`, if this change of the metadata alters the retention of a topic of the file."""
+        return [
+            ("altered", name, key)
+            for kind, name in delta.changed_configs
+            if kind == RESOURCE_TOPIC and name in self._setup.topics
+            for key in RETENTION_SETTINGS
+            if delta.base.topic_configs(name).get(key) != image.topic_configs(name).get(key)
+        ]
+
+    def note(self, keys: Collection[Key]) -> None:
+        """Add entries to the record, after `store`."""
+        if set(keys) - self._written.keys():
+            self._write({**self._written, **dict.fromkeys(keys, "")})
+
     def _topic_changes(self, topic: Topic, image: MetadataImage) -> Topic:
         name, present = topic.name, image.topic_configs(topic.name)
         settings = self._changed_settings("topic", name, topic.settings)
-        for key in settings.keys() & present.keys():
+        in_force = self._config.with_dynamic(
+            default=image.default_broker_configs(), broker=image.broker_configs(self._config.node_id)
+        )
+        effective = effective_topic_configs(in_force, present)
+        for key in settings.keys() & RETENTION_SETTINGS:
             applied = self._applied.get(("topic", name, "setting", key))
-            # Another node may have applied this change already. The operator's value is then the newer one.
-            may_be_newer = present[key] != applied and not (self._is_only_node and applied is not None)
-            if may_be_newer and _deletes_more(key, settings[key].value, present[key]):
+            is_altered = present.get(key) != applied or ("altered", name, key) in self._applied
+            if is_altered and _deletes_more(key, settings[key].value, str(effective[key])):
                 del settings[key]
         return replace(
             topic,
@@ -150,6 +189,7 @@ class AppliedSetup:
         return stored if has_results else None
 
     def _write(self, entries: Mapping[Key, str]) -> None:
+        self._written = entries
         stored = _Stored(self._cluster_id, self._salt, list(entries.items()))
         try:
             write_checked(self._filesystem, self._path, msgspec.json.encode(stored))
@@ -224,7 +264,5 @@ def _deletes_more(key: str, wanted: str, present: str) -> bool:
     """Whether a topic would lose records with the `wanted` value of a setting that it keeps with the `present` one."""
     if key == "cleanup.policy":
         return any(each in wanted and each not in present for each in ("compact", "delete"))
-    if key in ("retention.ms", "retention.bytes"):
-        wanted_limit, present_limit = (math.inf if int(each) < 0 else int(each) for each in (wanted, present))
-        return wanted_limit < present_limit
-    return False
+    wanted_limit, present_limit = (math.inf if int(each) < 0 else int(each) for each in (wanted, present))
+    return wanted_limit < present_limit

@@ -58,7 +58,7 @@ def start(path):
 
     def call(text=FILE, now=None, former=None, *, is_completed=True, without_records=()):
         path.write_text(text)
-        now = now or image()
+        now = now or image(settings={"retention.ms": "1000"})
         config = BrokerConfig.from_properties({"log.dirs": str(path.parent), "setup.file": str(path), "node.id": "1"})
         applied = AppliedSetup(read_setup(path), OsFilesystem(), config, former=former or now, image=now)
         if is_completed:
@@ -140,21 +140,22 @@ def test_restored_cluster_keeps_the_record_and_a_recovered_one_gets_the_file_but
 
 
 @pytest.mark.parametrize(
-    ("key", "former", "present", "wanted", "nodes", "is_applied"),
+    ("key", "former", "present", "wanted", "is_applied"),
     [
-        ("retention.ms", "1000", "9000", "2000", [1, 2], False),
-        ("retention.bytes", "1000", "-1", "2000", [1, 2], False),
-        ("cleanup.policy", "compact", "delete", "compact,delete", [1, 2], False),
-        ("retention.ms", "1000", "9000", "2000", [1], True),
-        ("retention.ms", "1000", "1000", "500", [1, 2], True),
-        ("retention.ms", "1000", "9000", "-1", [1, 2], True),
-        ("max.message.bytes", "1000", "9000", "2000", [1, 2], True),
+        ("retention.ms", "1000", "9000", "2000", False),
+        ("retention.ms", "1000", None, "2000", False),
+        ("retention.bytes", "1000", "-1", "2000", False),
+        ("min.compaction.lag.ms", "1000", "9000", "2000", False),
+        ("cleanup.policy", "compact", "delete", "compact,delete", False),
+        ("cleanup.policy", "compact", "compact", "delete", True),
+        ("retention.ms", "1000", "1000", "500", True),
+        ("retention.ms", "1000", "9000", "-1", True),
+        ("retention.ms", "1000", None, "-1", True),
+        ("max.message.bytes", "1000", "9000", "2000", True),
     ],
 )
-def test_one_of_several_nodes_deletes_no_records_that_an_operator_keeps(
-    start, path, key, former, present, wanted, nodes, is_applied
-):
+def test_start_deletes_no_records_that_an_operator_keeps(start, path, key, former, present, wanted, is_applied):
     text = f"topics: {{orders: {{settings: {{{key}: 'VALUE'}}}}}}"
     start(text.replace("VALUE", former))
-    now = image(settings={key: present}, with_file=nodes, path=str(path))
+    now = image(settings=present and {key: present}, with_file=[1], path=str(path))
     assert (key in names(start(text.replace("VALUE", wanted), now))) == is_applied
