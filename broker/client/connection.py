@@ -92,6 +92,8 @@ class Connection:
         self._pid = os.getpid()
         self._new_login = None if connected or security is None else security.new_login
         self._logged_in_s, self._next_login_s = -math.inf, math.inf
+        # The mechanisms that the listener offers. Empty without a login.
+        self.sasl_mechanisms: list[str] = []
         self._socket = connected or _open_transport((host, port), timeout_s, security)
         with _closed_on_error(self._socket):
             self._socket.settimeout(timeout_s)
@@ -171,7 +173,8 @@ class Connection:
         time.sleep(max(0.0, self._logged_in_s + LOGIN_INTERVAL_S_MIN - monotonic_s()))
         with self._request():
             exchange = _login_exchange(self._socket, self.address, self._client_id)
-            lifetime_s = _log_in(exchange, self._new_login(self._host), self.api_versions, self.address)
+            login = self._new_login(self._host)
+            lifetime_s, self.sasl_mechanisms = _log_in(exchange, login, self.api_versions, self.address)
         self._logged_in_s = monotonic_s()
         self._next_login_s = self._logged_in_s + LOGIN_REPEATED_AFTER * lifetime_s
 
@@ -241,25 +244,29 @@ def _login_exchange(connected: socket.socket, address: str, client_id: str) -> _
     return exchange
 
 
-def _log_in(exchange: _Exchange, login: ClientExchange, offered: dict[int, tuple[int, int]], address: str) -> float:
-    """Returns for how many seconds the login is valid.
+def _log_in(
+    exchange: _Exchange, login: ClientExchange, offered: dict[int, tuple[int, int]], address: str
+) -> tuple[float, list[str]]:
+    """Returns for how many seconds the login is valid, and the SASL mechanisms of the listener.
 
     `offered` are the broker's API versions: Kafka 2.1 only has version 0 of SaslAuthenticate."""
     # Imported late, to keep the start of the commands fast that need no login.
     from millstream.broker.security import LoginFailed, next_login_request
 
     response: Response | None = None
+    mechanisms: list[str] = []
     try:
         step = next_login_request(login)
         while step is not None:
             request, response_class, version = step
             _, newest = offered.get(_api_of(request), (version, version))
             response = exchange(request, response_class, min(version, newest))
+            mechanisms = getattr(response, "mechanisms", mechanisms)
             step = next_login_request(login, response)
     except LoginFailed as error:
         code = getattr(response, "error_code", ErrorCode.NONE)
         raise LoginRefused(f"the login at {address} failed: {error}", code) from None
-    return getattr(response, "session_lifetime_ms", 0) / 1000 or math.inf
+    return getattr(response, "session_lifetime_ms", 0) / 1000 or math.inf, mechanisms
 
 
 def _api_versions(exchange: _Exchange, address: str) -> dict[int, tuple[int, int]]:

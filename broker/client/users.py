@@ -83,7 +83,7 @@ def is_password(client: Client, mechanism: str, user: str, password: str) -> boo
 
     Returns None if the password cannot be checked, because the listener does not offer this mechanism."""
     bootstrap = client.bootstrap
-    if bootstrap.security is None or bootstrap.security.new_login is None:
+    if bootstrap.security is None or mechanism not in client.retry(client.any).sasl_mechanisms:
         return None
     security = replace(bootstrap.security, new_login=login_with(mechanism, user, password))
 

@@ -40,10 +40,10 @@ class SetupError(ConfigError):
         self.code = code
 
 
-def suggestion(word: str, known: Iterable[str]) -> str:
+def suggestion(word: str, known: Iterable[str], *, min_similarity: float = 0.6) -> str:
     """A question to append to an error, or nothing if no known word is similar."""
     by_lower_case = {each.lower(): each for each in known}
-    nearest = nearest_name(word.lower(), by_lower_case)
+    nearest = nearest_name(word.lower(), by_lower_case, min_similarity=min_similarity)
     return f"; did you mean {by_lower_case[nearest]}?" if nearest else ""
 
 

@@ -56,6 +56,8 @@ ACLS_MAX = 100_000
 # The longest name that Kafka's records can hold.
 NAME_BYTES_MAX = 2**15 - 1
 DEFAULT_ENTITY = "<default>"
+# Only a slip of a letter counts: the variables of other users end in _PASSWORD, too.
+VARIABLE_SIMILARITY_MIN = 0.95
 
 _TOPIC_KEYS = ("partitions", "replicas", "settings", "records")
 _SECTIONS = ("topics", "groups", "schemas", "users", "acls", "quotas")
@@ -263,7 +265,8 @@ def _password(node: Node, environment: Mapping[str, str]) -> str:
         return text
     name = variable[1]
     if not environment.get(name):
-        problem = "is empty" if name in environment else f"is not set{suggestion(name, environment)}"
+        similar = suggestion(name, environment, min_similarity=VARIABLE_SIMILARITY_MIN)
+        problem = "is empty" if name in environment else f"is not set{similar}"
         raise node.mistake(f"the environment variable {name} {problem}")
     try:
         environment[name].encode()

@@ -229,6 +229,7 @@ def test_password_comes_from_the_environment(read):
     assert setup.users["alice"].password == " hunter2 "
     assert "hunter2" not in repr(setup)
     assert mistake(read, text, ALICE_PASWORD="x").endswith("ALICE_PASSWORD is not set; did you mean ALICE_PASWORD?")
+    assert mistake(read, text, ALINE_PASSWORD="x", BILLING_PASSWORD="x").endswith("ALICE_PASSWORD is not set")
     assert mistake(read, text, ALICE_PASSWORD="").endswith("is empty")
     assert "write only ${NAME}" in mistake(read, text.replace("{", "").replace("}", ""), ALICE_PASSWORD="x")
     assert "quotation marks" in mistake(read, "users:\n  alice: {password: ${ALICE_PASSWORD}}\n")
