@@ -118,10 +118,26 @@ def describe_request(wanted: DeleteAclsFilter) -> DescribeAclsRequest:
 
 
 def describe_acls(client: Client, wanted: DeleteAclsFilter) -> list[Row]:
+    return [row for row, _ in describe_entries(client, wanted)]
+
+
+def describe_entries(client: Client, wanted: DeleteAclsFilter) -> list[tuple[Row, DeleteAclsFilter]]:
+    """Each matching ACL, with the filter that matches no other one. A newer broker may have some that are no `Acl`."""
     response = client.send_to_any(describe_request(wanted), DescribeAclsResponse)
     check(response.error_code, response.error_message, about="cannot list the ACLs")
     return [
-        _row(found.resource_type, found.pattern_type, found.resource_name, acl)
+        (
+            _row(found.resource_type, found.pattern_type, found.resource_name, acl),
+            DeleteAclsFilter(
+                resource_type_filter=found.resource_type,
+                resource_name_filter=found.resource_name,
+                pattern_type_filter=found.pattern_type,
+                principal_filter=acl.principal,
+                host_filter=acl.host,
+                operation=acl.operation,
+                permission_type=acl.permission_type,
+            ),
+        )
         for found in response.resources
         for acl in found.acls
     ]

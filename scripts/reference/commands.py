@@ -29,7 +29,7 @@ EXIT_CODES = [
     ["", "`mirrors sync`", "the offsets of groups or the schemas cannot be copied, or `--to` has records left to send"],
     [f"{USAGE_ERROR}", "all", "the command line, configuration or set-up file is invalid, or names a missing file"],
     ["", "`bench`", "a record was lost, duplicated, reordered or corrupt, or a run failed"],
-    ["3", "`apply`", "`--dry-run` found a difference, or a topic has more partitions or another replication factor"],
+    ["3", "`apply`", "the cluster differs from the file, for example in an extra ACL or in the replication factor"],
     ["", "`mirrors verify`, `sync`", "the two clusters differ, or a copy has failed"],
     ["", "`mirrors create --once`", "the copy lacks topics, records, offsets of groups, or schemas"],
     ["", "`mirrors pause`, `resume`", "some topics go on copying, or stay failed. If no topic changed, the code is 1"],

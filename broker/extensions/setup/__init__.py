@@ -3,6 +3,7 @@
 It works with any Kafka-compatible cluster, through `client/`. Nothing of this package is imported without such a file.
 
     yaml_tree  →  reader  →  description  →  applying  →  topics, subjects, first_records, access
+                                         →  pruning
 """
 
 from millstream.broker.extensions.setup.applying import apply_setup, plan_setup

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import partial
 
-from millstream.broker.client.acls import EVERYTHING, create_acls, describe_acls, row_of
+from millstream.broker.client.acls import EVERYTHING, Row, create_acls, describe_acls, row_of
 from millstream.broker.client.client import Client
 from millstream.broker.client.quotas import Entity, alter_quotas, comparable, describe_quotas
 from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, alter_user, describe_users
@@ -28,12 +28,11 @@ def plan_quotas(plan: Plan, client: Client, quotas: Mapping[Entity, Quota]) -> N
             continue
         with refused_at(quota.place):
             alter_quotas(client, entity, different, validate_only=True)
-        name = " ".join(f"{kind}={name or '<default>'}" for kind, name in sorted(entity, reverse=True))
         details = [
             f"{key}={value:.16g}" + (f" (was {values[key]:.16g})" if key in values else "")
             for key, value in different.items()
         ]
-        change = Change("alter" if values else "create", "quota", name, ", ".join(details))
+        change = Change("alter" if values else "create", "quota", entity_name(entity), ", ".join(details))
         plan.add(change, partial(alter_quotas, client, entity, different))
 
 
@@ -79,13 +78,17 @@ def plan_acls(plan: Plan, client: Client, acls: Mapping[Acl, Place]) -> None:
     missing = [acl for acl in acls if frozenset(row_of(acl).items()) not in present]
     for start in range(0, len(missing), ACLS_PER_REQUEST):
         first, *others = together = missing[start : start + ACLS_PER_REQUEST]
-        plan.add(_change(first), partial(create_acls, client, together))
+        plan.add(acl_change("create", row_of(first)), partial(create_acls, client, together))
         for acl in others:
-            plan.add(_change(acl), lambda: True)
+            plan.add(acl_change("create", row_of(acl)), lambda: True)
 
 
-def _change(acl: Acl) -> Change:
-    prefix = "with the prefix " if acl.pattern is PatternType.PREFIXED else ""
-    host = "" if acl.host == "*" else f" from {acl.host}"
-    detail = f"{word_of(acl.effect)} {word_of(acl.operation)} on {word_of(acl.resource)} {prefix}{acl.name}{host}"
-    return Change("create", "acl", acl.principal, detail)
+def acl_change(action: str, acl: Row) -> Change:
+    prefix = "with the prefix " if acl["pattern"] == word_of(PatternType.PREFIXED) else ""
+    host = "" if acl["host"] == "*" else f" from {acl['host']}"
+    detail = f"{acl['permission']} {acl['operation']} on {acl['resource']} {prefix}{acl['name']}{host}"
+    return Change(action, "acl", acl["principal"], detail)
+
+
+def entity_name(entity: Entity) -> str:
+    return " ".join(f"{kind}={name or '<default>'}" for kind, name in sorted(entity, reverse=True))

@@ -8,7 +8,8 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.extensions.setup import Change, Outcome, SetupError, apply_setup, plan_setup, read_setup
+from millstream.broker.extensions.setup import Change, SetupError, apply_setup, plan_setup, read_setup
+from millstream.broker.extensions.setup.pruning import check_own_access, find_extras, prune
 from millstream.broker.text import with_full_stop
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_of_settings
 from millstream.broker.tools.cli.options import Json, SchemaRegistry
@@ -24,12 +25,16 @@ def apply(
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Only show what differs. The exit code is 3 if something does.")
     ] = False,
+    prunes: Annotated[
+        bool, typer.Option("--prune", help="Delete the ACLs and quotas of the file's users that the file lacks.")
+    ] = False,
     schema_registry: SchemaRegistry = None,
     as_json: Json = False,
 ) -> None:
     """Create the topics, settings, schemas, users and seed data of a set-up file.
 
-    It prints one line for each change. It never deletes anything, and a second run changes nothing.
+    It prints one line for each change, and a second run changes nothing. If a user of the file has ACLs or quotas that
+    the file lacks, it lists them, and the exit code is 3. It never deletes topics or records.
 
     \b
     A set-up file:
@@ -42,12 +47,17 @@ def apply(
     \b
     Examples:
       millstream apply setup.yaml
+      millstream apply setup.yaml --prune
       millstream apply setup.yaml --dry-run --json
     """
     setup = read_setup(file)
     if setup.schemas and not (schema_registry := schema_registry or registry_of_test(client)):
         reason = "schemas need the address of the registry: add --schema-registry URL, such as http://127.0.0.1:8081"
         raise SetupError(next(iter(setup.schemas.values())).place, reason)
+    extras = find_extras(client, setup)
+    if prunes:
+        check_own_access(client, setup, extras)
+    deletions, left = (extras.changes, []) if prunes else ([], extras.changes)
     made: list[Change] = []
 
     def report(change: Change) -> None:
@@ -57,11 +67,13 @@ def apply(
 
     if dry_run:
         outcome = plan_setup(setup, client.bootstrap, registry=schema_registry)
-        for change in outcome.changes:
+        for change in (*outcome.changes, *deletions):
             report(change)
     else:
         try:
             outcome = apply_setup(setup, client.bootstrap, registry=schema_registry, on_change=report)
+            if prunes:
+                prune(client, setup, extras, report)
         except BaseException:
             if made:
                 say(f"Stopped after {counted(len(made), 'change')}. The next run makes the others.")
@@ -71,18 +83,24 @@ def apply(
     for warning in outcome.warnings:
         warn(warning)
     if as_json:
-        changes, notes = list(map(asdict, outcome.changes)), outcome.warnings + outcome.notes
-        show_json({"dry_run": dry_run, "changes": changes, "conflicts": outcome.conflicts, "notes": notes})
+        extra = [{"kind": each.kind, "name": each.name, "detail": each.detail} for each in left]
+        found = {"changes": list(map(asdict, made)), "extra": extra, "conflicts": outcome.conflicts}
+        show_json({"dry_run": dry_run, **found, "notes": outcome.warnings + outcome.notes})
     else:
+        for each in left:
+            show(f"extra {each.kind} {each.name}: {each.detail}")
         for line in [*outcome.notes, *outcome.conflicts]:
             say(with_full_stop(line))
-        say(_summary(outcome, is_done=not dry_run))
-    if outcome.conflicts or (dry_run and outcome.changes):
+        say(_summary(len(made), len(outcome.conflicts), has_extras=bool(left), is_done=not dry_run))
+    if outcome.conflicts or left or (dry_run and made):
         raise typer.Exit(DIFFERS)
 
 
-def _summary(outcome: Outcome, *, is_done: bool) -> str:
-    changes = counted(len(outcome.changes), "change")
-    summary = f"Made {changes}." if is_done else f"Without --dry-run, this would make {changes}."
-    left = f" {counted(len(outcome.conflicts), 'difference')} cannot be removed." if outcome.conflicts else ""
-    return (summary if outcome.changes else "Nothing to change.") + left
+def _summary(changes: int, conflicts: int, *, has_extras: bool, is_done: bool) -> str:
+    sentences = []
+    if changes:
+        sentences.append(f"{'Made' if is_done else 'Without --dry-run, this would make'} {counted(changes, 'change')}.")
+    if has_extras:
+        sentences.append("Add the extra ACLs and quotas to the file, or delete them with --prune.")
+    left = f" {counted(conflicts, 'difference')} cannot be removed." if conflicts else ""
+    return (" ".join(sentences) or "Nothing to change.") + left

@@ -78,6 +78,7 @@ def test_existing_topic_is_changed_and_nothing_is_deleted(apply, broker, topic):
     assert json.loads(output.out) == {
         "dry_run": False,
         "changes": [{**change, "detail": "2 partitions (was 1)"}, {**change, "detail": "retention.ms=2000 (was 1000)"}],
+        "extra": [],
         "conflicts": [],
         "notes": [],
     }
@@ -239,6 +240,7 @@ def test_password_is_changed_only_if_a_login_with_it_fails(apply, secured, monke
 
     assert unchanged == ("", "Nothing to change.\n")
     assert [change["action"] for change in json.loads(changed.out)["changes"]] == ["alter"]
+    assert "SCRAM-SHA-256" not in secured.log_text()  # the listener does not offer it
     assert "hunter" not in f"{created}{changed}{secured.log_text()}"
     assert run(["topics", "list", "-b", secured.bootstrap, *login("bob", "hunter2")]) == 1
     assert run(["topics", "list", "-b", secured.bootstrap, *login("bob", "hunter3")]) == 0
@@ -264,3 +266,63 @@ acls:
     refused = apply(secured, "topics: {shop.new: {}, other: {}}", *login("alice", "s"), code=1)
     assert refused.out == ""
     assert "TOPIC_AUTHORIZATION_FAILED" in refused.err
+
+
+def test_extra_access_of_the_files_users_is_listed_until_it_is_pruned(apply, secured):
+    admin = login("admin", "a")
+    text = """\
+users: {carol: {password: c}}
+acls:
+  - {allow: ["User:carol", "User:dave"], operations: read, topics: mail}
+quotas:
+  - {user: carol, producer_byte_rate: 1000000}
+"""
+    more = """\
+topics: {mail: }
+acls:
+  - {deny: "User:carol", operations: all, topics: mail}
+  - {allow: ["User:carol", "User:dave", "User:*"], operations: read, topics: mail, pattern: prefixed}
+  - {allow: "User:carol", operations: read, topics: mail, hosts: 10.0.0.1}
+quotas:
+  - {user: carol, consumer_byte_rate: 5}
+  - {user: carol, client: <default>, request_percentage: 6}
+  - {user: dave, consumer_byte_rate: 7}
+  - {user: <default>, controller_mutation_rate: 8000}
+  - {client: carol, consumer_byte_rate: 9}
+"""
+    extra = """\
+extra quota user=carol client-id=<default>: request_percentage=6
+extra quota user=carol: consumer_byte_rate=5
+extra acl User:carol: allow read on topic mail from 10.0.0.1
+extra acl User:carol: allow read on topic with the prefix mail
+extra acl User:carol: deny all on topic mail
+"""
+    apply(secured, text, *admin)
+    apply(secured, more, *admin)
+
+    for options in ((), ("--dry-run",)):
+        listed = apply(secured, text, *admin, *options, code=3)
+        assert listed == (extra, "Add the extra ACLs and quotas to the file, or delete them with --prune.\n")
+    assert len(json.loads(apply(secured, text, *admin, "--json", code=3).out)["extra"]) == 5
+    planned = apply(secured, text, *admin, "--prune", "--dry-run", code=3)
+    pruned = apply(secured, text, *admin, "--prune")
+
+    assert planned.out == pruned.out == extra.replace("extra", "delete")
+    assert apply(secured, text, *admin, "--dry-run") == ("", "Nothing to change.\n")
+    assert apply(secured, more, *admin, "--dry-run", code=3).err.endswith("would make 5 changes.\n")
+
+
+def test_user_can_prune_its_own_access_but_not_the_right_to_undo_that(apply, secured):
+    def file(*operations):
+        acl = f"{{allow: 'User:erin', operations: [{', '.join(operations)}], cluster: true}}"
+        return f"users: {{erin: {{password: e}}}}\nacls: [{acl}]\n"
+
+    apply(secured, file("all"), *login("admin", "a"))
+    erin = (*login("erin", "e"), "--prune")
+
+    refused = apply(secured, file("describe"), *erin, code=2)
+    assert (refused.out, "would take ALTER on the cluster from erin" in refused.err) == ("", True)
+    assert apply(secured, file("alter"), *erin).out.endswith(
+        "delete acl User:erin: allow all on cluster kafka-cluster\n"
+    )
+    assert "cannot list the quotas" in apply(secured, file("alter"), *erin, code=1).err

@@ -1,0 +1,117 @@
+"""Finds and deletes the *extra* ACLs and quotas: those that the users of a set-up file have, and the file lacks.
+
+Only the users in the section `users` count. Another file may be responsible for a principal that an ACL merely names.
+The deletions follow the file's other changes. DENY entries go last, so that nobody has more access in between.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from millstream.broker.client.acls import EVERYTHING, delete_acls, describe_entries, row_of
+from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.quotas import Entity, alter_quotas, describe_quotas
+from millstream.broker.extensions.setup.access import ACLS_PER_REQUEST, acl_change, entity_name
+from millstream.broker.extensions.setup.applying import COMPARE_INTERVAL_S
+from millstream.broker.extensions.setup.description import Setup, SetupError
+from millstream.broker.extensions.setup.plan import Change
+from millstream.broker.platform.real_time import monotonic_s
+from millstream.broker.security import AclEffect, Operation, Resource
+from millstream.broker.security.acls import ANY_PRINCIPAL
+from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol.messages.acls import DeleteAclsFilter
+
+
+@dataclass(frozen=True, slots=True)
+class Extras:
+    """The deletions of extra quotas and ACLs, in the order in which they are made."""
+
+    quotas: dict[Change, tuple[Entity, str]]
+    acls: dict[Change, DeleteAclsFilter]
+
+    @property
+    def changes(self) -> list[Change]:
+        return [*self.quotas, *self.acls]
+
+
+def find_extras(client: Client, setup: Setup) -> Extras:
+    """Raises KafkaError if the client may not list ACLs or quotas."""
+    return Extras(_extra_quotas(client, setup), _extra_acls(client, setup)) if setup.users else Extras({}, {})
+
+
+def check_own_access(client: Client, setup: Setup, extras: Extras) -> None:
+    """Raises SetupError if the deletions would leave the client's own user unable to undo them."""
+    security = client.bootstrap.security
+    if security is None or (user := setup.users.get(security.user or "")) is None:
+        return
+    principal, altering = f"User:{user.name}", (Operation.ALTER, Operation.ALL)
+    wanted = (Resource.CLUSTER, AclEffect.ALLOW)
+    loses = any(
+        (each.resource_type_filter, each.permission_type) == wanted and each.operation in altering
+        for each in extras.acls.values()
+        if each.principal_filter == principal
+    )
+    keeps = any(
+        (acl.resource, acl.effect) == wanted and acl.operation in altering
+        for acl in setup.acls
+        if acl.principal in (principal, ANY_PRINCIPAL)
+    )
+    if loses and not keeps:
+        raise SetupError(
+            user.place,
+            f"--prune would take ALTER on the cluster from {user.name}, who could then change no ACL again. Add that "
+            "permission to the file, or log in as another user",
+        )
+
+
+def prune(client: Client, setup: Setup, extras: Extras, on_change: Callable[[Change], None]) -> None:
+    """Delete the `extras`, and wait until the cluster shows that. Raises ClientError or KafkaError."""
+    for change, (entity, key) in extras.quotas.items():
+        alter_quotas(client, entity, {key: None})
+        on_change(change)
+    _wait_until_deleted(client, list(extras.quotas), partial(_extra_quotas, client, setup))
+    changes = list(extras.acls)
+    for start in range(0, len(changes), ACLS_PER_REQUEST):
+        together = changes[start : start + ACLS_PER_REQUEST]
+        delete_acls(client, [extras.acls[change] for change in together])
+        for change in together:
+            on_change(change)
+    _wait_until_deleted(client, changes, partial(_extra_acls, client, setup))
+
+
+def _extra_quotas(client: Client, setup: Setup) -> dict[Change, tuple[Entity, str]]:
+    found = {}
+    for entity, values in describe_quotas(client).items():
+        if dict(entity).get("user") in setup.users:
+            for key in values.keys() - (setup.quotas[entity].values if entity in setup.quotas else ()):
+                found[Change("delete", "quota", entity_name(entity), f"{key}={values[key]:.16g}")] = entity, key
+    return {change: found[change] for change in sorted(found, key=str)}
+
+
+def _extra_acls(client: Client, setup: Setup) -> dict[Change, DeleteAclsFilter]:
+    try:
+        present = describe_entries(client, EVERYTHING)
+    except KafkaError as error:
+        if error.code is not ErrorCode.SECURITY_DISABLED:
+            raise
+        return {}
+    principals = {f"User:{name}" for name in setup.users}
+    wanted = {frozenset(row_of(acl).items()) for acl in setup.acls}
+    found = {
+        acl_change("delete", row): exact
+        for row, exact in present
+        if row["principal"] in principals and frozenset(row.items()) not in wanted
+    }
+    return dict(sorted(found.items(), key=lambda each: (each[1].permission_type == AclEffect.DENY, str(each[0]))))
+
+
+def _wait_until_deleted(client: Client, deleted: Sequence[Change], find: Callable[[], Collection[Change]]) -> None:
+    deadline = monotonic_s() + client.bootstrap.timeout_s
+    while deleted and (left := set(deleted).intersection(find())):
+        if monotonic_s() > deadline:
+            raise ClientError(f"the cluster accepted a change, but does not show it: {min(left, key=str)}")
+        time.sleep(COMPARE_INTERVAL_S)
