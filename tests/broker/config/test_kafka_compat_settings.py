@@ -140,6 +140,11 @@ def test_custom_protection_is_refused_even_if_another_listener_has_the_usual_one
             assert name in "".join(BrokerConfig.from_properties(accepted | custom).warnings)
 
 
+@pytest.mark.parametrize(("name", "value"), [("ssl.provider", "Conscrypt"), ("ssl.trustmanager.algorithm", "Spiffe")])
+def test_fast_provider_and_unused_trust_manager_are_ignored_with_a_warning(name, value):
+    assert name in "".join(BrokerConfig.from_properties({name: value, "listeners": "SSL://127.0.0.1:0"}).warnings)
+
+
 def test_provider_is_refused_at_run_time_only_when_a_listener_would_use_it():
     change = {"ssl.provider": "OpenSSL-FIPS"}
     for accepted in ({}, SECURED | {"ignore.unsupported.settings": "ssl.provider"}):

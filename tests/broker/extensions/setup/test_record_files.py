@@ -58,7 +58,19 @@ def test_lines_of_json_are_read_however_they_were_saved(saved, content):
 
 
 @pytest.mark.parametrize(
-    "text", ["a\n\nb", "[INFO] a\n  b", "[1]\n[2]", '{"id":\n' + LINES * 2, "{\n" + LINES, "int f()\n{\n  g();\n}"]
+    "text",
+    [
+        "a\n\nb",
+        "[1] a\n  b",
+        "[{}, {}]",
+        "{}\n{",
+        "Obj\x01a",
+        "[INFO] a\n  b",
+        "[1]\n[2]",
+        '{"id":\n' + LINES * 2,
+        "{\n" + LINES,
+        "int f()\n{\n  g();\n}",
+    ],
 )
 def test_lines_that_only_resemble_indented_json_are_records(saved, text):
     assert values(saved(text, "r.txt")) == text.encode().splitlines()
@@ -185,6 +197,14 @@ def test_refused_file_is_read_when_it_is_meant_as_written(saved, name):
 @pytest.mark.parametrize("text", ["tea\t3", "tea\\t3"], ids=["tab", "the characters themselves"])
 def test_key_separator_can_have_escapes(saved, text):
     assert values(replace(saved(text), key_separator="\\t")) == [b"3"]
+
+
+def test_blank_lines_are_records_when_the_file_is_meant_as_written(saved):
+    assert values(replace(saved("{}\n\n{}\n\n"), is_as_written=True)) == [b"{}", b""] * 2
+
+
+def test_csv_of_windows_keeps_its_quoted_cells_and_its_inches(saved):
+    assert values(saved('\ufeff1,"a, b"\r\nnail,5"\r\nbolt,7"\r\n', "r.csv")) == [b'1,"a, b"', b'nail,5"', b'bolt,7"']
 
 
 def warnings(file):
