@@ -1,64 +1,19 @@
 """Finds ACLs that match nothing, for set-up files, `millstream acls` and the console.
 
 Brokers accept such entries from clients, as Kafka does. But one that denies would seem to protect something.
-Such an entry is refused, unless it is redundant: then it gets a warning.
 Each `*_mistake` function returns the reason, or None if that part of an entry is fine.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
 from ipaddress import ip_address
-from itertools import product
-
-from msgspec.structs import replace
 
 from millstream.broker.hosts import parse_host
 from millstream.broker.metadata import topic_name_problem
-from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource, host_problem
+from millstream.broker.security import Acl, AclEffect, PatternType, Resource, host_problem
 
 _ALL = "*"
-_MEANT_HOSTS = {"localhost": ("127.0.0.1", "127.0.0.1/32", "127.0.0.0/8"), "0.0.0.0": ("0.0.0.0/0",), "::": ("::/0",)}
-
-
-class WorkingAcls:
-    """Those ACLs of one file or command that have no mistake."""
-
-    def __init__(self, acls: Iterable[Acl]) -> None:
-        self._acls = {acl for acl in acls if not acl_mistake(acl)}
-        self._prefix_lengths = {len(acl.name) for acl in self._acls if acl.pattern is PatternType.PREFIXED}
-        allowing = [acl for acl in self._acls if acl.effect is AclEffect.ALLOW]
-        self._principals = {(acl.resource, acl.principal) for acl in allowing}
-        self._resources = {acl.resource for acl in allowing}
-
-    def make_redundant(self, mistaken: Acl) -> bool:
-        """Whether these ACLs may do what the author of `mistaken` meant.
-
-        A missing permission is soon noticed, so any other one for such resources counts. A missing denial is not, so
-        only the correct spelling of the same entry counts, or a wider one.
-
-        The other permission must be for the same principal or for `User:*`, unless the mistake is in the principal."""
-        if mistaken.effect is AclEffect.ALLOW:
-            if principal_mistake(mistaken.principal, mistaken.effect):
-                return mistaken.resource in self._resources
-            return any((mistaken.resource, each) in self._principals for each in (mistaken.principal, "User:*"))
-        kind, _, user = mistaken.principal.partition(":")
-        meant = replace(mistaken, principal=f"User:{user.strip()}") if kind.lower() == "user" else mistaken
-        if meant.name == _ALL:
-            meant = replace(meant, pattern=PatternType.LITERAL)
-        elif meant.name.endswith(_ALL):
-            meant = replace(meant, name=meant.name[:-1], pattern=PatternType.PREFIXED)
-        hosts = (meant.host, _ALL, *_MEANT_HOSTS.get(meant.host.lower(), ()))
-        names = [(meant.pattern, meant.name), (PatternType.LITERAL, _ALL)]
-        if re.fullmatch(r"[\w.-]+", meant.name):  # a prefix would cover only the first name of a list such as a,b
-            names += [(PatternType.PREFIXED, meant.name[:length]) for length in self._prefix_lengths]
-        wider = product(names, hosts, (meant.principal, "User:*"), (meant.operation, Operation.ALL))
-        return any(
-            replace(meant, pattern=pattern, name=name, host=host, principal=principal, operation=operation)
-            in self._acls
-            for (pattern, name), host, principal, operation in wider
-        )
 
 
 def acl_mistake(acl: Acl) -> str | None:

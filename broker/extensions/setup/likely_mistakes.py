@@ -12,7 +12,6 @@ from dataclasses import replace
 from difflib import get_close_matches
 
 from millstream.broker.extensions.acl_mistakes import (
-    WorkingAcls,
     host_mistake,
     looks_like_pattern,
     name_mistake,
@@ -41,7 +40,7 @@ class LikelyMistakes:
         self.warnings: list[str] = []
         self._environment = environment
 
-    def report(self, node: Node, mistake: str, *, is_harmful: bool) -> None:
+    def report(self, node: Node, mistake: str, *, is_harmful: bool = True) -> None:
         if node.style == AS_WRITTEN:
             return
         error = _error(node, mistake)
@@ -52,15 +51,15 @@ class LikelyMistakes:
 
     def check_variables(self, node: Node) -> None:
         if _VARIABLE.search(node.text()):
-            self.report(node, _NO_VARIABLES, is_harmful=True)
+            self.report(node, _NO_VARIABLES)
         for name in _BARE_VARIABLE.findall(node.text()):
             is_set, is_literal = name in self._environment, node.style == "'"
             if is_set or not is_literal:
                 reason = f"the variable {name} is set, but {_NO_VARIABLES}" if is_set else _NO_VARIABLES
                 self.report(node, reason, is_harmful=is_set and not is_literal)
 
-    def check_acl(self, acl: Acl, working: WorkingAcls, principal: Node, name: Node, host: Node) -> None:
-        """`working` has the other ACLs of the file. The nodes are those from which `acl` was made."""
+    def check_acl(self, acl: Acl, principal: Node, name: Node, host: Node) -> None:
+        """The nodes are those from which `acl` was made."""
         denies = acl.effect is AclEffect.DENY
         # A doubt is about a name that can exist, and a mistake about one that matches nothing.
         for node, doubt, mistake in (
@@ -68,10 +67,8 @@ class LikelyMistakes:
             (name, _name_doubt(name), name_mistake(acl.resource, acl.pattern, acl.name, acl.effect)),
             (host, None, host_mistake(acl.host)),
         ):
-            if mistake:
-                self.report(node, doubt or mistake, is_harmful=not working.make_redundant(acl))
-            elif doubt:
-                self.report(node, doubt, is_harmful=denies)
+            if problem := doubt or mistake:
+                self.report(node, problem, is_harmful=denies or bool(mistake))
 
 
 def with_checked_subjects(setup: Setup, nodes: Mapping[str, Node]) -> dict[str, Topic]:

@@ -17,7 +17,6 @@ from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
 from millstream.broker.client.registry import LEVELS
 from millstream.broker.client.schema_files import SCHEMA_TYPES, schema_request
 from millstream.broker.config.text_files import read_text_file
-from millstream.broker.extensions.acl_mistakes import WorkingAcls
 from millstream.broker.extensions.schemas.values.record_lines import InputFormat
 from millstream.broker.extensions.setup.description import (
     AS_WRITTEN,
@@ -277,16 +276,13 @@ def _password(node: Node, environment: Mapping[str, str]) -> str:
 
 def _acls(section: Node, likely: LikelyMistakes) -> dict[Acl, Place]:
     acls: dict[Acl, Place] = {}
-    written: list[tuple[Acl, _AclNodes]] = []
+    count = 0
     for entry in section.items():
         for acl, nodes in _acls_of_entry(entry, likely):
-            if len(written) >= ACLS_MAX:
+            if (count := count + 1) > ACLS_MAX:
                 raise entry.mistake(f"the file has more than {ACLS_MAX:,} ACLs")
             acls.setdefault(acl, entry.place)
-            written.append((acl, nodes))
-    working = WorkingAcls(acls)
-    for acl, nodes in written:
-        likely.check_acl(acl, working, *nodes)
+            likely.check_acl(acl, *nodes)
     return acls
 
 
@@ -344,7 +340,6 @@ def _host(node: Node, likely: LikelyMistakes) -> Node:
 def _quotas(section: Node, likely: LikelyMistakes) -> dict[Entity, Quota]:
     quotas: dict[Entity, Quota] = {}
     places: dict[Entity, Place] = {}
-    written: list[dict[str, Node]] = []
     for node in section.items():
         given = node.fields((*_ENTITY_KEYS, *QuotaKey), _OTHER_NAMES)
         names = {kind: given[key] for key, kind in _ENTITY_KEYS.items() if key in given}
@@ -355,9 +350,7 @@ def _quotas(section: Node, likely: LikelyMistakes) -> dict[Entity, Quota]:
         if (first := places.setdefault(comparable(entity), node.place)) is not node.place:
             raise node.mistake(f"line {first.line} already has the quotas for these clients")
         quotas[entity] = Quota(node.place, entity, values)
-        written.append(names)
-    for names in written:
-        _check_entity(names, quotas, likely)
+        _check_entity(names, likely)
     return quotas
 
 
@@ -365,16 +358,14 @@ def _entity(names: Mapping[str, str]) -> Entity:
     return frozenset((kind, None if name == DEFAULT_ENTITY else name) for kind, name in names.items())
 
 
-def _check_entity(names: Mapping[str, Node], quotas: Mapping[Entity, Quota], likely: LikelyMistakes) -> None:
-    """A name in the style of ACLs limits nobody. That is harmless if `quotas` has the right spelling, too."""
-    meant = {kind: each.text().removeprefix("User:" if each.name == "user" else "") for kind, each in names.items()}
-    meant = {kind: DEFAULT_ENTITY if name == "*" else name for kind, name in meant.items()}
-    is_harmful = _entity(meant) not in quotas
-    for kind, node in names.items():
-        if node.text() == "*":
-            likely.report(node, f"* is no wildcard in a quota: write {DEFAULT_ENTITY}", is_harmful=is_harmful)
-        elif node.text() != meant[kind]:
-            likely.report(node, f"a quota needs the name of a user; did you mean {meant[kind]}?", is_harmful=is_harmful)
+def _check_entity(names: Mapping[str, Node], likely: LikelyMistakes) -> None:
+    """A name in the style of ACLs limits nobody."""
+    for node in names.values():
+        meant = node.text().removeprefix("User:" if node.name == "user" else "")
+        if meant == "*":
+            likely.report(node, f"* is no wildcard in a quota: write {DEFAULT_ENTITY}")
+        elif meant != node.text():
+            likely.report(node, f"a quota needs the name of a user; did you mean {meant}?")
 
 
 def _rate(node: Node) -> float:

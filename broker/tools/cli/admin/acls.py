@@ -20,13 +20,13 @@ from millstream.broker.client.acls import (
 from millstream.broker.client.acls import create_acls as send_create
 from millstream.broker.client.acls import delete_acls as send_delete
 from millstream.broker.client.client import Client
-from millstream.broker.extensions.acl_mistakes import WorkingAcls, acl_mistake
+from millstream.broker.extensions.acl_mistakes import acl_mistake
 from millstream.broker.security import CLUSTER_NAME, Acl, AclEffect, Operation, PatternType, Resource, word_of
 from millstream.broker.text import with_full_stop
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import Json, with_options
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
-from millstream.broker.tools.cli.output import counted, say_no_effect, show_result, show_rows, warn
+from millstream.broker.tools.cli.output import counted, say_no_effect, show_result, show_rows
 from millstream.protocol.messages.acls import ANY, MATCH, DeleteAclsFilter
 
 app = typer.Typer(
@@ -224,19 +224,14 @@ def _needed(resource: Resource, *, producer: bool, consumer: bool) -> list[Opera
 
 
 def _check(acls: Sequence[Acl]) -> None:
-    """Refuse entries that match nothing, or warn of them if they are redundant."""
+    """Refuse entries that match nothing."""
     escape = "If you mean it, add --as-written"
     if not acls:
         raise typer.BadParameter(
             f"--producer or --consumer needs no permission for this: name a --topic or --operation. {escape}"
         )
-    working = WorkingAcls(acls)
-    mistakes = {acl: mistake for acl in acls if (mistake := acl_mistake(acl))}
-    for acl, mistake in mistakes.items():
-        if not working.make_redundant(acl):
-            raise typer.BadParameter(f"{with_full_stop(mistake)} {escape}")
-    for mistake in dict.fromkeys(mistakes.values()):
-        warn(mistake)
+    if mistake := next(filter(None, map(acl_mistake, acls)), None):
+        raise typer.BadParameter(f"{with_full_stop(mistake)} {escape}")
 
 
 @app.command("delete", cls=KafkaCommand)

@@ -98,11 +98,20 @@ def test_names_can_have_anchors_and_be_aliases(read):
 
 
 def test_unusual_names_that_can_exist_are_accepted(read):
-    setup = read("acls:\n  - deny: User:CN=*.a,O=b\n    operations: read\n    groups: ['a, b', $Default, '*']")
+    setup = read(
+        "acls:\n  - deny: User:CN=*.a,O=b\n    operations: read\n    groups: ['a, b', $Default, Outer$INNER, '*']"
+    )
 
     assert [(acl.principal, acl.name) for acl in setup.acls] == [
-        ("User:CN=*.a,O=b", name) for name in ("a, b", "$Default", "*")
+        ("User:CN=*.a,O=b", name) for name in ("a, b", "$Default", "Outer$INNER", "*")
     ]
+
+
+def test_permission_for_a_name_with_a_comma_is_given_with_a_warning(read):
+    setup = read("acls:\n  - allow: Group:staff\n    operations: read\n    groups: sales,eu")
+
+    assert [(acl.principal, acl.name) for acl in setup.acls] == [("Group:staff", "sales,eu")]
+    assert "brackets" in setup.warnings[0]
 
 
 def test_files_are_relative_to_the_setup_file(tmp_path):
@@ -118,7 +127,7 @@ MISTAKES = [
     (DENY + "topics: [a*, ab]\n    pattern: prefixed", 4, "no wildcard"),
     (DENY + "topics: ['a,b', a]\n    pattern: prefixed", 4, "can match no topic"),
     (DENY + "topics: a*\n  - {deny: 'User:a', operations: write, topics: '*'}", 4, "no wildcard"),
-    (DENY + "topics: a\n    hosts: [localhost, 10.0.0.7]", 5, "matches no client"),
+    (DENY + "topics: a\n    hosts: [localhost, 127.0.0.1]", 5, "matches no client"),
     (ACL + "allow: User:a\n    operations: read\n    hosts: localhost", 5, "matches no client"),
     (DENY + "groups: !as-written [a*]", 4, "before a single name"),
     (DENY + "topics: salaries, bonuses", 4, "as [salaries, bonuses]"),
@@ -301,6 +310,7 @@ def test_variable_lists_topics(text):
 
 def test_variable_needs_only_names_and_can_have_two_policies():
     assert topics_from_variable("") == Setup()
+    assert list(topics_from_variable("a:1:1,--b:1:1").topics) == ["a", "--b"]
     assert summary(topics_from_variable("a;b:2")) == [("a", None, None, {}), ("b", 2, None, {})]
     assert summary(topics_from_variable("a:1:1:compact,delete")) == [("a", 1, 1, {"cleanup.policy": "compact,delete"})]
 
