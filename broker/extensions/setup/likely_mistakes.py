@@ -1,7 +1,7 @@
 """Names in a set-up file that are valid, but probably not what their author meant.
 
-A node does not start with a refused file. So only what gives a wrong or unprotected result is refused, and what merely
-looks suspicious gets a warning. The tag `!as-written` turns off both for one name.
+What may give a wrong or unprotected result is refused. A permission that may be too narrow gets a warning. The tag
+`!as-written` turns off both for one name.
 """
 
 from __future__ import annotations
@@ -26,19 +26,16 @@ WARNINGS_MAX = 100
 # The subjects of a file that are compared with the names of its topics, and how similar a misspelled name is.
 COMPARED_SUBJECTS_MAX, SIMILARITY_MIN = 100, 0.88
 
-# ${NAME}, or Kubernetes' $(NAME).
-_VARIABLE = re.compile(r"\$[{(][^$})]*[})]")
-# $NAME, which can also be a name, such as $SYS. $Default and Outer$INNER do not match.
-_BARE_VARIABLE = re.compile(r"(?<![A-Za-z0-9])\$([A-Z_][A-Z0-9_]+)\b")
+# ${NAME}, Kubernetes' $(NAME), or $NAME. $Default and Outer$INNER do not match.
+_VARIABLE = re.compile(r"\$[{(][^$})]*[})]|(?<![A-Za-z0-9])\$[A-Z_][A-Z0-9_]+\b")
 _NO_VARIABLES = "only a password can come from an environment variable: write this name or value itself"
 
 
 class LikelyMistakes:
     """Checks the names of one file. The methods raise SetupError, or add to `warnings`."""
 
-    def __init__(self, environment: Mapping[str, str]) -> None:
+    def __init__(self) -> None:
         self.warnings: list[str] = []
-        self._environment = environment
 
     def report(self, node: Node, mistake: str, *, is_harmful: bool = True) -> None:
         if node.style == AS_WRITTEN:
@@ -52,11 +49,6 @@ class LikelyMistakes:
     def check_variables(self, node: Node) -> None:
         if _VARIABLE.search(node.text()):
             self.report(node, _NO_VARIABLES)
-        for name in _BARE_VARIABLE.findall(node.text()):
-            is_set, is_literal = name in self._environment, node.style == "'"
-            if is_set or not is_literal:
-                reason = f"the variable {name} is set, but {_NO_VARIABLES}" if is_set else _NO_VARIABLES
-                self.report(node, reason, is_harmful=is_set and not is_literal)
 
     def check_acl(self, acl: Acl, principal: Node, name: Node, host: Node) -> None:
         """The nodes are those from which `acl` was made."""
@@ -93,8 +85,6 @@ def _error(node: Node, mistake: str) -> SetupError:
 
 def _principal_doubt(node: Node) -> str | None:
     text = node.text()
-    if node.style != "'" and _BARE_VARIABLE.fullmatch(text.partition(":")[2]):
-        return _NO_VARIABLES
     if not node.style and "," in text and "=" not in text:
         return "write several principals in brackets, as [User:alice, User:bob]"
     return None

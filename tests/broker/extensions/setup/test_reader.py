@@ -349,6 +349,7 @@ def test_second_setup_decides_about_a_topic_of_both(read):
     [
         ("groups:\n  %s:\n", "${A}"),
         ("users:\n  %s: {password: x}", "$APP_USER"),
+        ("groups:\n  %s:\n", "'$SYS-bridge'"),
         ("groups: {a: {settings: {b: %s}}}", "'$(A)'"),
         (DENY + "groups: [%s]", "'pay-*'"),
         (DENY + "groups: %s", "a, b"),
@@ -364,10 +365,6 @@ def test_refused_name_is_accepted_when_it_has_the_tag_that_the_refusal_names(rea
 
     assert repr(name.strip("'")) in repr(setup)
     assert not setup.warnings
-
-
-def test_refusal_says_that_it_depends_on_the_environment(read):
-    assert "the variable STAGE is set" in mistake(read, "groups:\n  $STAGE-billing:\n", STAGE="test")
 
 
 def test_password_with_the_tag_is_no_variable(read):
