@@ -7,7 +7,7 @@ import codecs
 import json
 from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
-from functools import cache, partial
+from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from millstream.broker.client.exact_json import read_number
@@ -122,8 +122,7 @@ def line_parser(
     values = _Writing(encoders.value, DoubtReport("value", warn, refuse), schema_advice["value"], doubt)
     if kind is InputFormat.JSON:
         return partial(_parse_record, keys, values, doubt)
-    typed, meant = (None, None) if key_separator is None else separator_forms(key_separator)
-    warn_once = cache(warn)
+    separator = None if key_separator is None else unescaped(key_separator).encode("utf-8", "surrogateescape")
     fixed_key = None if key is None else key.encode("utf-8", "surrogateescape")
     is_first = True
 
@@ -132,11 +131,6 @@ def line_parser(
         if is_first:
             is_first = False
             _check_export(doubt, line)
-        separator = meant
-        # Earlier releases knew no escapes in a separator. Lines that were made for them keep their keys.
-        if typed != meant and typed and meant and typed in line.partition(meant)[0]:
-            warn_once(f"a line has the characters {key_separator} themselves, and its key ends there")
-            separator = typed
         if separator is not None and separator not in line and not line.strip():
             return None
         is_tombstone = tombstones and not line
@@ -149,11 +143,6 @@ def line_parser(
         return InputRecord(key_bytes, None if tombstones and not value else _encoded(values, value))
 
     return parse
-
-
-def separator_forms(key_separator: str) -> tuple[bytes, bytes]:
-    r"""The separator as it was typed, and with the characters that escapes such as \t stand for."""
-    return key_separator.encode("utf-8", "surrogateescape"), unescaped(key_separator).encode("utf-8", "surrogateescape")
 
 
 def is_exported(line: bytes) -> bool:

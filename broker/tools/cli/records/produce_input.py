@@ -23,9 +23,9 @@ from millstream.broker.extensions.schemas.values.record_lines import (
     LineParser,
     is_exported,
     line_parser,
-    separator_forms,
     timestamp_of,
 )
+from millstream.broker.text import unescaped
 from millstream.broker.tools.cli.output import counted
 from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.broker.tools.cli.records.line_import import LineImport
@@ -77,13 +77,13 @@ def input_parser(
     if kind is InputFormat.JSON or not like_kcat:
         return parse
     parse_value = parser(key_separator=None)
-    typed, meant = separator_forms(typed_separator or "")
+    separator = unescaped(typed_separator or "").encode("utf-8", "surrogateescape")
 
     def parse_line(line: bytes) -> InputRecord | None:
         if not line and not (tombstones and key is not None):
             warn_once("-P skips empty lines, as kcat does. `millstream produce` writes them")
             return None
-        record = parse(line) if meant in line or typed in line else parse_value(line)
+        record = parse(line) if separator in line else parse_value(line)
         return record._replace(key=None) if record and tombstones and record.key == b"" else record
 
     return parse_line

@@ -194,9 +194,9 @@ def test_refused_file_is_read_when_it_is_meant_as_written(saved, name):
     assert values(file) == payload.read_lines(file.path, True) == lines
 
 
-@pytest.mark.parametrize("text", ["tea\t3", "tea\\t3"], ids=["tab", "the characters themselves"])
-def test_key_separator_can_have_escapes(saved, text):
-    assert values(replace(saved(text), key_separator="\\t")) == [b"3"]
+@pytest.mark.parametrize(("separator", "value"), [("\\t", b"4"), ("\\x5ct", b"3\t4")])
+def test_key_separator_can_have_escapes(saved, separator, value):
+    assert values(replace(saved("tea\\t3\t4"), key_separator=separator)) == [value]
 
 
 def test_blank_lines_are_records_when_the_file_is_meant_as_written(saved):
