@@ -7,8 +7,7 @@ is removed, and UTF-16 becomes UTF-8.
 |---|---|
 | blank lines at the end, or between lines of JSON | they are skipped, with a warning |
 | a value of JSON that takes several lines | it is one record, or one for each item of a list, with a warning |
-| comments before or between such values | they are skipped |
-| such a value after other text | it is refused |
+| such a value after a comment or other text | it is refused |
 | in a file of JSON: a wrapped value after values of one line each, or only a list of objects | it is refused |
 | a row of a .csv or .tsv file with a line break in a quoted cell | it is one record, with a warning |
 | a quoted cell that is not closed | it is refused |
@@ -25,7 +24,6 @@ import os
 import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
 from itertools import chain, islice, repeat
@@ -52,14 +50,8 @@ ONE_LINE_EACH = (
 )
 _LIST_OF_OBJECTS = re.compile(rb"\s*\[\s*\{.*\}\s*,\s*\{")
 # Database viewers and shells write comments around the documents that they export.
-_COMMENT = r"/\*(?s:.*?)\*/|(?://|#|--).*"
-# Comments before a list, or before an object with a key. A block of a shell script begins with a brace, too.
-_FIRST_COMMENTS = re.compile(rf"""(?>(?:\s*(?:{_COMMENT}))+)\s*(?=\[|\{{\s*(?:["'/}}]|\w+:))""".encode())
-_BEFORE_VALUE = re.compile(rf"(?>(?:[ \t\r\n,\x1a]+|{_COMMENT})*)(?=.)")
-# The end of an indented value, which also shows where an invalid one ends.
-_LAST_BRACKETS = re.compile(r"^[\]}]+", re.MULTILINE)
-# What can follow such brackets in a file of JSON. The line of a log, as in `[INFO] started`, cannot.
-_MORE_JSON = re.compile(r'[{}\]]|/\*|"[^"\n]*" *:|\[ *(?:$|[\[\]{"]|(?:[-0-9.]+|true|false|null) *[,\]])', re.MULTILINE)
+_COMMENTS = (b"//", b"/*", b"#", b"--")
+_BEFORE_VALUE = re.compile(r"[ \t\r\n,\x1a]*+(?=.)")
 # A line break after the start of an object, or of a list of objects.
 _JSON_FRAGMENT = re.compile(rb'\n(?:(?<=\{\n)[ \t]*+"[^"\n]++" *:|(?<=\[\n)[ \t]*+\{ *["\n])')
 _JSON_SUFFIXES = (".json", ".jsonl", ".ndjson")
@@ -363,12 +355,6 @@ def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], file: str, check
     has_comment = False
     blanks: list[bytes] = []
     for lines, size in chunks:
-        if count == 0 and checks.joins_json and _is_commented_json(lines):
-            more, more_size = next(chunks, ([], 0))  # a last line without a line break is a chunk of its own
-            lines, size = lines + more, size + more_size
-            if _is_commented_json(lines):
-                yield from _indented_json(chain([(lines, size)], chunks), file, 0, checks)
-                return
         found: list[bytes | None] = []
         for index, line in enumerate(lines):
             text = line.strip(b" \t\r\x1a")  # old Windows tools end a file with Ctrl-Z
@@ -376,7 +362,7 @@ def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], file: str, check
                 blanks.append(line)
                 continue
             may_continue = is_json is None or (is_json and text in (b"[", b"{"))
-            if is_json is None and text.startswith(b"//"):
+            if is_json is None and text.startswith(_COMMENTS):
                 has_comment = True
             elif is_json is None:
                 is_json = _json_lines([line]) == 1 and not _LOG_LINE.match(text)
@@ -384,7 +370,7 @@ def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], file: str, check
             if is_list or (may_continue and checks.joins_json and _json_lines(lines[index:]) > 1):
                 yield [*found, *[None] * len(blanks)], size
                 if has_comment:
-                    raise InvalidRecord(checks.with_escape(ONE_LINE_EACH))
+                    raise InvalidRecord(checks.with_escape(f"remove the comments, or else {ONE_LINE_EACH}"))
                 yield from _indented_json(chain([(lines[index:], 0)], chunks), file, count + index, checks)
                 return
             if blanks:
@@ -400,29 +386,6 @@ def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], file: str, check
     if skipped or blanks:
         place = f"{file}, line {first_skipped or count - len(blanks) + 1}"
         checks.warn(checks.with_escape(f"{place}: skipped {count_text(skipped + len(blanks), 'blank line')}"))
-
-
-def _is_commented_json(lines: list[bytes]) -> bool:
-    """Whether these lines begin with comments, followed by a value of JSON that takes several lines.
-
-    False if other text follows a value, even an invalid one. The file is then a log or a document with a heading."""
-    comments = _FIRST_COMMENTS.match(text := b"\n".join(lines))
-    if comments is None:
-        return False
-    rest = text[comments.end() :]
-    return _json_lines(rest.split(b"\n")) > 1 and not _has_other_text(rest.replace(codecs.BOM_UTF8, b""))
-
-
-def _has_other_text(data: bytes) -> bool:
-    """Whether something other than JSON or a comment follows one of the values with which `data` begins."""
-    text = data.decode("latin-1")
-    ends: list[int] = []
-    with suppress(json.JSONDecodeError, RecursionError):
-        for _, end in _json_spans(text, 0, len(text)):
-            ends.append(end)
-    ends += [found.end() for found in _LAST_BRACKETS.finditer(text, max(ends, default=0))]
-    gaps = (_BEFORE_VALUE.match(text, end) for end in ends)
-    return any(gap and not _MORE_JSON.match(text, gap.end()) for gap in gaps)
 
 
 def _json_lines(lines: list[bytes]) -> int:

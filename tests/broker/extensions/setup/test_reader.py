@@ -98,12 +98,10 @@ def test_names_can_have_anchors_and_be_aliases(read):
 
 
 def test_unusual_names_that_can_exist_are_accepted(read):
-    setup = read(
-        "acls:\n  - deny: User:CN=*.a,O=b\n    operations: read\n    groups: ['a, b', $Default, Outer$INNER, '*']"
-    )
+    setup = read("acls:\n  - deny: User:CN=*.a,O=b\n    operations: read\n    groups: ['a, b', $Default, a$BC, '*']")
 
     assert [(acl.principal, acl.name) for acl in setup.acls] == [
-        ("User:CN=*.a,O=b", name) for name in ("a, b", "$Default", "Outer$INNER", "*")
+        ("User:CN=*.a,O=b", name) for name in ("a, b", "$Default", "a$BC", "*")
     ]
 
 

@@ -101,40 +101,19 @@ def test_each_value_of_indented_json_is_one_record(saved, name):
 
 
 @pytest.mark.parametrize(
-    "comment", ["/* 1 */\n", "/* 1 */ ", "\n/**\n * {\n\n */\r\n\r\n", "// a\n// b\n", "# größe\n", "-- 2 rows\n"]
+    "comment", ["/* 1 */\n", "/* 1 */ ", "\n/**\n * {\n\n */\r\n\r\n", "// a\n", "# ö\n", "-- 2\n"]
 )
-def test_comments_around_indented_json_are_skipped(saved, comment):
-    orders = [{"id": "/* 1 */"}, {"id": "http://a#b--"}]
-    file = saved("".join(f"{comment}{json.dumps(each, indent=4)}\n" for each in orders) + comment)
+def test_indented_json_with_comments_is_refused(saved, comment):
+    order = json.dumps(ORDERS[0], indent=4)
+    for text in (comment + order, f"{order}\n{comment}{order}"):
+        with pytest.raises(BenchError, match="If each line is meant as a record"):
+            payload.read_lines(saved(text).path)
 
-    assert values(file) == payload.read_lines(file.path) == [json.dumps(each).encode() for each in orders]
-    assert "became 2 records" in warnings(file)[0]
 
-
-@pytest.mark.parametrize("text", ["# a\n[part]\n  b=1", "#!/bin/sh\n{\n  date\n}", "/*.log\nb", "# a\n" + LINES])
+@pytest.mark.parametrize("text", ["# a\n[part]\n  b=1", "/*.log\nb", "# a\n" + LINES])
 def test_comments_without_indented_json_are_records(saved, text):
     assert values(saved(text)) == text.encode().splitlines()
     assert not warnings(saved(text))
-
-
-@pytest.mark.parametrize(
-    "text",
-    [
-        '# Notes\n{\n  "id": ...\n}\nis an order',
-        '# Notes\n{\n  "id": 1\n}\n{\n  "id": 2\n}\nare orders',
-        '-- log\n{\n  "id": 1\n}\n[2026-01-31 12:00:00] started',
-        '-- log\n{\n  "id": 1\n}\n[17] started',
-    ],
-)
-def test_commented_json_is_refused_when_other_text_follows(saved, text):
-    assert "line 2: each line of the indented JSON" in refusal(saved(text))
-
-
-@pytest.mark.parametrize("indent", [0, 2])
-def test_commented_json_stays_whole_when_it_is_longer_than_two_chunks(saved, indent):
-    orders = [{"item": {"name": "a" * 1000}, "id": number} for number in range(3 * CHUNK_BYTES // 1000)]
-    file = saved("# orders\n" + json.dumps(orders, indent=indent))
-    assert [json.loads(each) for each in values(file)] == orders
 
 
 def test_indented_values_keep_their_bytes_and_each_has_its_own_line_number(saved):
@@ -162,10 +141,8 @@ REFUSED = {
     "list": (json.dumps(ORDERS, indent=2).replace("2", "two"), "line 1: each record needs a line.*mistake in line 6"),
     "wrapped": ('[{"id": 1},\n {"id": 2}', "line 1: each record needs a line"),
     "comment": ('\n{\n  // the first\n  "id": 1\n}\n', "line 2: each record needs a line"),
-    "heading": ("// orders\n" + LINES + json.dumps(ORDERS, indent=2), "line 4: each record needs a line"),
-    "viewer": ('/* 1 */\n{\n  "_id": ObjectId("7")\n}\n', "line 1: each record needs a line.*mistake in line 3"),
-    "two of a viewer": ('/* 1 */\n{\n  "n": Long(7)\n}\n\n/* 2 */\n{\n  "n": Long(8)\n}\n', "mistake in line 3"),
-    "open comment": ("/* 1 */\n[\n 1\n]\n/* 2\n[\n 2\n]", "mistake in line 5"),
+    "heading": ("// orders\n" + LINES + json.dumps(ORDERS, indent=2), "line 4: remove the comments"),
+    "viewer": ('/* 1 */\n{\n  "_id": ObjectId("7")\n}\n', "line 2: remove the comments"),
     "later": (LINES + json.dumps(ORDERS[0], indent=2)[:-1], "line 3: each record needs a line"),
     "gzip": (gzip.compress(b"a"), "gzip"),
     "bzip2": (bz2.compress(b"a"), "bzip2"),
