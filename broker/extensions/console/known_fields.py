@@ -22,7 +22,7 @@ from millstream.broker.extensions.console.gateway.permissions import (
     DESCRIBE_GROUP_SETTINGS,
     DESCRIBE_TOPIC_SETTINGS,
 )
-from millstream.broker.extensions.console.parameters import Parameters, is_checked, is_true
+from millstream.broker.extensions.console.parameters import Parameters
 from millstream.broker.extensions.console.rendering.layout import SHOWN
 from millstream.broker.metadata import SCHEMAS
 from millstream.broker.network.http import HttpError
@@ -73,8 +73,6 @@ class FormRules:
             problem = f"the field {name} is unknown. {_advice(self.fields)}"
         elif len(text) > limit:
             problem = f"the field {name} has more than {limit:,} characters"
-        elif _is_unclear({name: text}, name):
-            problem = f"the field {name} is neither true nor false"
         else:
             return
         raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing has changed, because {problem}")
@@ -86,7 +84,6 @@ _MESSAGES = (
     "partition", "offset", "time", "since", "before", "count", "as", "find", "find_in", "committed",
     "key", "key_type", "value_type", "fields",
 )  # fmt: skip
-_CHECK_BOXES = ("is_null", "keeps_empty_key", "as_written", "messages", "keep_number", "internal", "committed")
 
 FORMS = {
     "topics": FormRules(None, ("name", "partitions", "replicas", "retention", "settings")),
@@ -173,19 +170,12 @@ def parameter_warnings(path: Sequence[str], given: Parameters) -> Iterator[str]:
     known = _entry(PAGES, path) or ()
     if unknown := [name[:NAME_LENGTH_MAX] for name in given if name and name not in known]:
         yield f"Unknown fields are ignored: {', '.join(unknown[:UNKNOWN_FIELDS_MAX])}. {_advice(known)}."
-    for name in known:
-        if _is_unclear(given, name):
-            yield f"The field {name} is neither true nor false, so check the result."
     if "order" in known and given.get("order", "") not in ("", "asc", "desc"):
         yield "The field order is neither asc nor desc, so the order is ascending."
 
 
 def _advice(known: Sequence[str]) -> str:
     return f"Use {', '.join(known)}" if known else "This request has no fields"
-
-
-def _is_unclear(given: Parameters, name: str) -> bool:
-    return name in _CHECK_BOXES and is_checked(given, name) and not is_true(given, name)
 
 
 def _entry(table: Mapping[str, T], path: Sequence[str]) -> T | None:

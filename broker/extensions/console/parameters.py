@@ -39,7 +39,7 @@ def topic_query(parameters: Parameters) -> TopicQuery:
         parameters.get("filter", ""),
         sort,
         parameters.get("order") == "desc",
-        is_true(parameters, "internal"),
+        is_checked(parameters, "internal"),
         whole_number(parameters, "skip") or 0,
     )
 
@@ -56,7 +56,7 @@ def message_query(parameters: Parameters) -> MessageQuery:
         count=min(max(whole_number(parameters, "count") or 25, 1), MESSAGES_MAX),
         format=shown_as,
         condition=_condition(parameters, key_type, value_type, shown_as),
-        is_committed_only=is_true(parameters, "committed"),
+        is_committed_only=is_checked(parameters, "committed"),
         key_type=key_type,
         value_type=value_type,
         fields=_field_paths(parameters),
@@ -108,13 +108,11 @@ def _field_paths(parameters: Parameters) -> tuple[str, ...]:
 
 
 def is_checked(parameters: Parameters, name: str) -> bool:
-    """Whether a check box is on. A browser omits one that is off, but a script may send a word such as `false`."""
-    return parameters.get(name, "").lower() not in _OFF
-
-
-def is_true(parameters: Parameters, name: str) -> bool:
-    """Like `is_checked`, but an unknown word means off."""
-    return parameters.get(name, "").lower() in _ON
+    """Whether a check box is on. A browser omits one that is off, but a script may send a word. Raises HttpError."""
+    word = parameters.get(name, "").lower()
+    if word not in (*_ON, *_OFF):
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"the field {name} is neither true nor false")
+    return word in _ON
 
 
 def whole_number(parameters: Parameters, name: str, most: int = OFFSET_MAX) -> int | None:

@@ -24,7 +24,7 @@ from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.import_partitions import placed
 from millstream.broker.extensions.console.messages.message_section import partitioner_field
 from millstream.broker.extensions.console.own_thread import on_own_thread
-from millstream.broker.extensions.console.parameters import chosen_partitioner, is_true
+from millstream.broker.extensions.console.parameters import chosen_partitioner, is_checked
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import action, labelled, select, text_field
 from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
@@ -159,7 +159,7 @@ def _records(
     text: bytes, form: Mapping[str, str], encoders: Encoders, partitions: int, warn: Warn
 ) -> tuple[Records, _Source | None]:
     """The messages. If they are imported as a download, also the topic that they come from."""
-    is_as_written, separator = is_true(form, "as_written"), form.get("key_separator") or None
+    is_as_written, separator = is_checked(form, "as_written"), form.get("key_separator") or None
     if text.isspace():
         lines = Lines()
     elif is_as_written:

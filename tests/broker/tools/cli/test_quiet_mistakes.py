@@ -218,7 +218,6 @@ def test_console_warns_of_fields_that_it_cannot_use(node, console, topic, what, 
     ("path", "warning"),
     [
         ("/topics?order=down", "neither asc nor desc"),
-        ("/topics/NAME?committed=ture", "committed is neither true nor false"),
         ("/topics/NAME/deletion?partiton=1", "ignored: partiton"),
         ("/?<b>=1", "has no fields"),
         ("/topics?order=desc&internal=No&filter=", None),
@@ -233,9 +232,17 @@ def test_console_warns_of_parameters_that_it_cannot_use(console, topic, path, wa
     assert "<b>" not in page
 
 
+@pytest.mark.parametrize(
+    "path", ["/topics?internal=ture", "/topics/NAME?committed=2", "/topics/NAME/download?committed=n"]
+)
+def test_console_refuses_a_word_that_is_neither_true_nor_false(console, topic, path):
+    with pytest.raises(OSError, match="HTTP Error 400"):
+        urlopen(console.url + path.replace("NAME", topic))
+
+
 def test_download_has_its_warnings_in_a_header(console, topic):
-    with urlopen(f"{console.url}/topics/{topic}/download?committed=ture") as response:
-        assert "neither true nor false" in json.loads(response.headers["Millstream-Warnings"])[0]
+    with urlopen(f"{console.url}/topics/{topic}/download?comitted=true") as response:
+        assert "ignored: comitted" in json.loads(response.headers["Millstream-Warnings"])[0]
 
 
 def test_console_understands_other_words_for_true(node, console, topic):
