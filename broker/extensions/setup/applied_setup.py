@@ -117,7 +117,7 @@ class AppliedSetup:
         }
         users = {name: user for name, user in setup.users.items() if ("user", name) in changed}
         acls = {acl: place for acl, place in setup.acls.items() if _acl_key(acl) in changed}
-        return Setup(topics, groups, self._schema_changes(topics), users, acls, quotas, setup.warnings)
+        return Setup(topics, groups, self._schema_changes(topics), users, acls, quotas)
 
     def store(self, *, without_records: Collection[str]) -> None:
         """Note that the changes are applied, except for the seed data of these topics."""

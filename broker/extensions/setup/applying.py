@@ -133,7 +133,7 @@ def _comparison(
 
     def compare() -> Plan:
         # Quotas, users and ACLs come last, because they can slow this client down or lock it out.
-        plan = Plan(warnings=list(setup.warnings))
+        plan = Plan()
         states = plan_topics(plan, client, setup.topics)
         plan_groups(plan, client, setup.groups, setup.topics)
         subjects.plan(plan)

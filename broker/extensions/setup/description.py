@@ -132,7 +132,6 @@ class Setup:
     users: Mapping[str, User] = field(default_factory=dict)
     acls: Mapping[Acl, Place] = field(default_factory=dict)
     quotas: Mapping[Entity, Quota] = field(default_factory=dict)
-    warnings: tuple[str, ...] = ()
 
     def __or__(self, other: Setup) -> Setup:
         """Both set-ups. If both describe a topic or something else, `other` decides about it."""
@@ -143,5 +142,4 @@ class Setup:
             {**self.users, **other.users},
             {**self.acls, **other.acls},
             {**self.quotas, **other.quotas},
-            self.warnings + other.warnings,
         )

@@ -1,7 +1,6 @@
 """Names in a set-up file that are valid, but probably not what their author meant.
 
-What may give a wrong or unprotected result is refused. A permission that may be too narrow gets a warning. The tag
-`!as-written` turns off both for one name.
+The checks raise SetupError, unless the name has the tag `!as-written`.
 """
 
 from __future__ import annotations
@@ -19,10 +18,9 @@ from millstream.broker.extensions.acl_mistakes import (
 )
 from millstream.broker.extensions.setup.description import AS_WRITTEN, Setup, SetupError, Topic
 from millstream.broker.extensions.setup.yaml_tree import Node
-from millstream.broker.security import Acl, AclEffect
+from millstream.broker.security import Acl
 from millstream.broker.text import with_full_stop
 
-WARNINGS_MAX = 100
 # The subjects of a file that are compared with the names of its topics, and how similar a misspelled name is.
 COMPARED_SUBJECTS_MAX, SIMILARITY_MIN = 100, 0.88
 
@@ -31,36 +29,22 @@ _VARIABLE = re.compile(r"\$[{(][^$})]*[})]|(?<![A-Za-z0-9])\$[A-Z_][A-Z0-9_]+\b"
 _NO_VARIABLES = "only a password can come from an environment variable: write this name or value itself"
 
 
-class LikelyMistakes:
-    """Checks the names of one file. The methods raise SetupError, or add to `warnings`."""
+def refuse(node: Node, mistake: str | None) -> None:
+    if mistake and node.style != AS_WRITTEN:
+        raise _error(node, mistake)
 
-    def __init__(self) -> None:
-        self.warnings: list[str] = []
 
-    def report(self, node: Node, mistake: str, *, is_harmful: bool = True) -> None:
-        if node.style == AS_WRITTEN:
-            return
-        error = _error(node, mistake)
-        if is_harmful:
-            raise error
-        if len(self.warnings) < WARNINGS_MAX and str(error) not in self.warnings:
-            self.warnings.append(str(error))
+def check_variables(node: Node) -> None:
+    if _VARIABLE.search(node.text()):
+        refuse(node, _NO_VARIABLES)
 
-    def check_variables(self, node: Node) -> None:
-        if _VARIABLE.search(node.text()):
-            self.report(node, _NO_VARIABLES)
 
-    def check_acl(self, acl: Acl, principal: Node, name: Node, host: Node) -> None:
-        """The nodes are those from which `acl` was made."""
-        denies = acl.effect is AclEffect.DENY
-        # A doubt is about a name that can exist, and a mistake about one that matches nothing.
-        for node, doubt, mistake in (
-            (principal, _principal_doubt(principal), principal_mistake(acl.principal, acl.effect)),
-            (name, _name_doubt(name), name_mistake(acl.resource, acl.pattern, acl.name, acl.effect)),
-            (host, None, host_mistake(acl.host)),
-        ):
-            if problem := doubt or mistake:
-                self.report(node, problem, is_harmful=denies or bool(mistake))
+def check_acl(acl: Acl, principal: Node, name: Node, host: Node) -> None:
+    """The nodes are those from which `acl` was made."""
+    # A doubt is about a name that can exist, and a mistake about one that matches nothing.
+    refuse(principal, _principal_doubt(principal) or principal_mistake(acl.principal, acl.effect))
+    refuse(name, _name_doubt(name) or name_mistake(acl.resource, acl.pattern, acl.name, acl.effect))
+    refuse(host, host_mistake(acl.host))
 
 
 def with_checked_subjects(setup: Setup, nodes: Mapping[str, Node]) -> dict[str, Topic]:

@@ -33,7 +33,7 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class StartSetup:
-    """What setup.file and create.topics ask for. `warnings` are about likely mistakes in them."""
+    """What setup.file and create.topics ask for. `warnings` are about their seed data."""
 
     of_file: Setup
     of_variable: Setup
@@ -60,7 +60,7 @@ def checked_setup(config: BrokerConfig, *, metadata: MetadataImage | None, broke
     for quota in setup.quotas.values():
         _check_quota(quota)
     subjects = _checked_subjects(setup.schemas)
-    warnings = list(setup.warnings)
+    warnings: list[str] = []
     for topic in setup.topics.values():
         _check_topic(topic, config)
         if metadata is None or topic.name not in metadata.topics_by_name:

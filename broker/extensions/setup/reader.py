@@ -33,7 +33,7 @@ from millstream.broker.extensions.setup.description import (
     User,
     suggestion,
 )
-from millstream.broker.extensions.setup.likely_mistakes import LikelyMistakes, with_checked_subjects
+from millstream.broker.extensions.setup.likely_mistakes import check_acl, check_variables, refuse, with_checked_subjects
 from millstream.broker.extensions.setup.yaml_tree import Node, read_tree
 from millstream.broker.metadata import is_internal
 from millstream.broker.security import (
@@ -76,9 +76,6 @@ _ROLES = {"producer": PRODUCER_OPERATIONS, "consumer": CONSUMER_OPERATIONS}
 _OPERATIONS = {word_of(each): each for each in Operation}
 _ENTITY_KEYS = dict(zip(("user", "client", "ip"), ENTITY_TYPES, strict=True))
 
-# The principal, the resource name and the host of an ACL in the file.
-_AclNodes = tuple[Node, Node, Node]
-
 
 def read_setup(path: str | os.PathLike[str], environment: Mapping[str, str] = os.environ) -> Setup:
     """Read a set-up file and its schemas. `environment` has the passwords. Raises SetupError."""
@@ -87,28 +84,27 @@ def read_setup(path: str | os.PathLike[str], environment: Mapping[str, str] = os
     own = {key: node for key, node in root.entries().items() if not key.startswith("x-")}
     given = Node(root.place, root.name, own).fields(_SECTIONS)
     topics, groups, schemas, users, acls, quotas = (given.get(key, Node(root.place, key, None)) for key in _SECTIONS)
-    likely = LikelyMistakes()
     setup = Setup(
-        topics={node.name: _topic(node, likely) for node in _named(topics, likely)},
-        groups={node.name: _group(node, likely) for node in _named(groups, likely)},
-        schemas=_subjects(schemas, likely),
-        users={node.name: _user(node, environment) for node in _named(users, likely)},
-        acls=_acls(acls, likely),
-        quotas=_quotas(quotas, likely),
+        topics={node.name: _topic(node) for node in _named(topics)},
+        groups={node.name: _group(node) for node in _named(groups)},
+        schemas=_subjects(schemas),
+        users={node.name: _user(node, environment) for node in _named(users)},
+        acls=_acls(acls),
+        quotas=_quotas(quotas),
     )
-    return replace(setup, topics=with_checked_subjects(setup, schemas.entries()), warnings=tuple(likely.warnings))
+    return replace(setup, topics=with_checked_subjects(setup, schemas.entries()))
 
 
-def _named(section: Node, likely: LikelyMistakes) -> Iterator[Node]:
+def _named(section: Node) -> Iterator[Node]:
     for node in section.entries().values():
-        _name(node.key(), likely)
+        _name(node.key())
         yield node
 
 
-def _name(node: Node, likely: LikelyMistakes) -> str:
+def _name(node: Node) -> str:
     if not 0 < len(node.text().encode()) <= NAME_BYTES_MAX:
         raise node.mistake(f"a name must have 1 to {NAME_BYTES_MAX:,} bytes")
-    likely.check_variables(node)
+    check_variables(node)
     return node.text()
 
 
@@ -128,7 +124,7 @@ def _path(node: Node) -> str:
 # --- topics and groups ---------------------------------------------------------------------------------------------
 
 
-def _topic(node: Node, likely: LikelyMistakes) -> Topic:
+def _topic(node: Node) -> Topic:
     given = _with_settings(node, _TOPIC_KEYS)
     partitions, replicas = (
         read_count(given[key].place, key, given[key].text()) if key in given else None
@@ -137,7 +133,7 @@ def _topic(node: Node, likely: LikelyMistakes) -> Topic:
     if "records" in given and is_internal(node.name):
         raise given["records"].mistake(f"{node.name} belongs to the broker, so it cannot have first records")
     records = _records(given["records"]) if "records" in given else None
-    return Topic(node.place, node.name, partitions, replicas, _settings(given.get("settings"), likely), records)
+    return Topic(node.place, node.name, partitions, replicas, _settings(given.get("settings")), records)
 
 
 def read_count(place: Place, key: str, text: str) -> Count:
@@ -150,8 +146,8 @@ def read_count(place: Place, key: str, text: str) -> Count:
     return Count(place, int(text))
 
 
-def _group(node: Node, likely: LikelyMistakes) -> Group:
-    return Group(node.place, node.name, _settings(_with_settings(node, ("settings",)).get("settings"), likely))
+def _group(node: Node) -> Group:
+    return Group(node.place, node.name, _settings(_with_settings(node, ("settings",)).get("settings")))
 
 
 def _with_settings(node: Node, keys: tuple[str, ...]) -> Mapping[str, Node]:
@@ -165,14 +161,14 @@ def _with_settings(node: Node, keys: tuple[str, ...]) -> Mapping[str, Node]:
     return node.fields(keys, _OTHER_NAMES)
 
 
-def _settings(node: Node | None, likely: LikelyMistakes) -> dict[str, Setting]:
+def _settings(node: Node | None) -> dict[str, Setting]:
     """Read the settings of a topic or group. A list becomes Kafka's list with commas."""
     settings = {}
-    for entry in _named(node, likely) if node else ():
+    for entry in _named(node) if node else ():
         items = entry.value if isinstance(entry.value, list) else [entry]
         settings[entry.name] = Setting(entry.place, plain_duration(entry.name, ",".join(item.text() for item in items)))
         for item in items:
-            likely.check_variables(item)
+            check_variables(item)
     return settings
 
 
@@ -196,8 +192,8 @@ def _records(node: Node) -> RecordsFile:
 # --- schemas -------------------------------------------------------------------------------------------------------
 
 
-def _subjects(section: Node, likely: LikelyMistakes) -> dict[str, Subject]:
-    subjects = {node.name: _subject(node, likely) for node in _named(section, likely)}
+def _subjects(section: Node) -> dict[str, Subject]:
+    subjects = {node.name: _subject(node) for node in _named(section)}
     needed = {name: [each for each in one.references.values() if each in subjects] for name, one in subjects.items()}
     try:
         return {name: subjects[name] for name in TopologicalSorter(needed).static_order()}
@@ -206,7 +202,7 @@ def _subjects(section: Node, likely: LikelyMistakes) -> dict[str, Subject]:
         raise SetupError(subjects[names[0]].place, f"the references form a circle: {', '.join(names)}") from None
 
 
-def _subject(node: Node, likely: LikelyMistakes) -> Subject:
+def _subject(node: Node) -> Subject:
     keys = ("file", "type", "compatibility", "references")
     given = {"file": node} if isinstance(node.value, str) else node.fields(keys)
     if "file" not in given:
@@ -222,8 +218,8 @@ def _subject(node: Node, likely: LikelyMistakes) -> Subject:
     if "schemaType" not in request:
         raise node.mistake(f"{node.name} needs a `type`: {', '.join(SCHEMA_TYPES)}")
     level = given["compatibility"].word(LEVELS).upper() if "compatibility" in given else None
-    referred = _named(given["references"], likely) if "references" in given else ()
-    references = {each.name: _name(each, likely) for each in referred}
+    referred = _named(given["references"]) if "references" in given else ()
+    references = {each.name: _name(each) for each in referred}
     if request.keys() & {"metadata", "ruleSet"} or (request.get("references") and not references):
         advice = "List its `references` here. Register metadata and rules with `millstream schemas create`"
         raise given["file"].mistake(f"{path} has more than a schema. {advice}")
@@ -274,42 +270,42 @@ def _password(node: Node, environment: Mapping[str, str]) -> str:
     return environment[name]
 
 
-def _acls(section: Node, likely: LikelyMistakes) -> dict[Acl, Place]:
+def _acls(section: Node) -> dict[Acl, Place]:
     acls: dict[Acl, Place] = {}
     count = 0
     for entry in section.items():
-        for acl, nodes in _acls_of_entry(entry, likely):
+        for acl in _acls_of_entry(entry):
             if (count := count + 1) > ACLS_MAX:
                 raise entry.mistake(f"the file has more than {ACLS_MAX:,} ACLs")
             acls.setdefault(acl, entry.place)
-            likely.check_acl(acl, *nodes)
     return acls
 
 
-def _acls_of_entry(node: Node, likely: LikelyMistakes) -> Iterator[tuple[Acl, _AclNodes]]:
+def _acls_of_entry(node: Node) -> Iterator[Acl]:
     given = node.fields(("allow", "deny", "operations", *_RESOURCES, "cluster", "pattern", "hosts"), _OTHER_NAMES)
     if ("allow" in given) == ("deny" in given):
         raise node.mistake("an entry of acls needs either `allow` or `deny`, such as `allow: User:alice`")
     if "operations" not in given:
         raise node.mistake("an entry of acls needs `operations`, such as producer, consumer, read or all")
     effect = AclEffect.ALLOW if "allow" in given else AclEffect.DENY
-    principals = [_principal(each, likely) for each in given[word_of(effect)].one_or_more()]
-    hosts = [_host(each, likely) for each in given.get("hosts", Node(node.place, "hosts", "*")).one_or_more()]
+    principals = [_principal(each) for each in given[word_of(effect)].one_or_more()]
+    hosts = [_host(each) for each in given.get("hosts", Node(node.place, "hosts", "*")).one_or_more()]
     words = {each.word([*_ROLES, *_OPERATIONS]): None for each in given["operations"].one_or_more()}
     pattern = PatternType[given["pattern"].word(("literal", "prefixed")).upper() if "pattern" in given else "LITERAL"]
-    for resource, name, named in _resources(node, given, likely):
+    for resource, name, named in _resources(node, given):
         operations = [_OPERATIONS[word] for word in words if word in _OPERATIONS]
         operations += [each for word in words if word in _ROLES for each in _ROLES[word].get(resource, ())]
         if not operations:
             raise named.mistake(f"a {' or '.join(words)} needs no permission for {named.name}: name the operations")
         for principal, host in product(principals, hosts):
             for acl in acls_for([(effect, principal.text(), host.text())], [(resource, name)], operations, pattern):
-                yield acl, (principal, named, host)
+                check_acl(acl, principal, named, host)
+                yield acl
 
 
-def _resources(entry: Node, given: Mapping[str, Node], likely: LikelyMistakes) -> list[tuple[Resource, str, Node]]:
+def _resources(entry: Node, given: Mapping[str, Node]) -> list[tuple[Resource, str, Node]]:
     resources = [
-        (resource, _name(each, likely), each)
+        (resource, _name(each), each)
         for key, resource in _RESOURCES.items()
         if key in given
         for each in given[key].one_or_more()
@@ -321,36 +317,36 @@ def _resources(entry: Node, given: Mapping[str, Node], likely: LikelyMistakes) -
     return resources
 
 
-def _principal(node: Node, likely: LikelyMistakes) -> Node:
+def _principal(node: Node) -> Node:
     if isinstance(node.value, dict):
         raise node.mistake("write a principal without a space after the colon, such as User:alice")
-    text = _name(node, likely)
+    text = _name(node)
     kind, separator, name = text.partition(":")
     if not kind or not name:
         raise node.mistake(f"{text} is not a principal; did you mean User:{(name if separator else text) or 'NAME'}?")
     return node
 
 
-def _host(node: Node, likely: LikelyMistakes) -> Node:
-    if problem := host_problem(_name(node, likely)):
+def _host(node: Node) -> Node:
+    if problem := host_problem(_name(node)):
         raise node.mistake(problem)
     return node
 
 
-def _quotas(section: Node, likely: LikelyMistakes) -> dict[Entity, Quota]:
+def _quotas(section: Node) -> dict[Entity, Quota]:
     quotas: dict[Entity, Quota] = {}
     places: dict[Entity, Place] = {}
     for node in section.items():
         given = node.fields((*_ENTITY_KEYS, *QuotaKey), _OTHER_NAMES)
         names = {kind: given[key] for key, kind in _ENTITY_KEYS.items() if key in given}
-        entity = _entity({kind: _name(each, likely) for kind, each in names.items()})
+        entity = _entity({kind: _name(each) for kind, each in names.items()})
         values = {key: _rate(entry) for key, entry in given.items() if key not in _ENTITY_KEYS}
         if not entity or not values:
             raise node.mistake("an entry of quotas needs a user, client or ip, and a quota such as producer_byte_rate")
         if (first := places.setdefault(comparable(entity), node.place)) is not node.place:
             raise node.mistake(f"line {first.line} already has the quotas for these clients")
         quotas[entity] = Quota(node.place, entity, values)
-        _check_entity(names, likely)
+        _check_entity(names)
     return quotas
 
 
@@ -358,14 +354,14 @@ def _entity(names: Mapping[str, str]) -> Entity:
     return frozenset((kind, None if name == DEFAULT_ENTITY else name) for kind, name in names.items())
 
 
-def _check_entity(names: Mapping[str, Node], likely: LikelyMistakes) -> None:
+def _check_entity(names: Mapping[str, Node]) -> None:
     """A name in the style of ACLs limits nobody."""
     for node in names.values():
         meant = node.text().removeprefix("User:" if node.name == "user" else "")
         if meant == "*":
-            likely.report(node, f"* is no wildcard in a quota: write {DEFAULT_ENTITY}")
+            refuse(node, f"* is no wildcard in a quota: write {DEFAULT_ENTITY}")
         elif meant != node.text():
-            likely.report(node, f"a quota needs the name of a user; did you mean {meant}?")
+            refuse(node, f"a quota needs the name of a user; did you mean {meant}?")
 
 
 def _rate(node: Node) -> float:

@@ -105,13 +105,6 @@ def test_unusual_names_that_can_exist_are_accepted(read):
     ]
 
 
-def test_permission_for_a_name_with_a_comma_is_given_with_a_warning(read):
-    setup = read("acls:\n  - allow: Group:staff\n    operations: read\n    groups: sales,eu")
-
-    assert [(acl.principal, acl.name) for acl in setup.acls] == [("Group:staff", "sales,eu")]
-    assert "brackets" in setup.warnings[0]
-
-
 def test_files_are_relative_to_the_setup_file(tmp_path):
     (tmp_path / "orders.txt").write_text("a\n")
     (tmp_path / "s.yaml").write_text("topics: {orders: {records: orders.txt}}")
@@ -351,6 +344,7 @@ def test_second_setup_decides_about_a_topic_of_both(read):
         ("groups: {a: {settings: {b: %s}}}", "'$(A)'"),
         (DENY + "groups: [%s]", "'pay-*'"),
         (DENY + "groups: %s", "a, b"),
+        ("acls:\n  - allow: Group:staff\n    operations: read\n    groups: %s", "sales,eu"),
         (DENY + "groups: a\n    hosts: %s", "web"),
         (ACL + "deny: %s\n    operations: read", "Group:staff"),
         ("quotas: [{client: %s, producer_byte_rate: 1}]", "'*'"),
@@ -362,7 +356,6 @@ def test_refused_name_is_accepted_when_it_has_the_tag_that_the_refusal_names(rea
     setup = read(text % f"!as-written {name}", APP_USER="a")
 
     assert repr(name.strip("'")) in repr(setup)
-    assert not setup.warnings
 
 
 def test_password_with_the_tag_is_no_variable(read):
