@@ -7,19 +7,11 @@ reverse what follows.
 
 from __future__ import annotations
 
-import codecs
+import json
 import math
 import re
 from decimal import Decimal
 
-# The mark of UTF-32 comes first, because it begins with that of UTF-16.
-_MARKS = {
-    codecs.BOM_UTF32_LE: "utf-32-le",
-    codecs.BOM_UTF32_BE: "utf-32-be",
-    codecs.BOM_UTF8: "utf-8",
-    codecs.BOM_UTF16_LE: "utf-16-le",
-    codecs.BOM_UTF16_BE: "utf-16-be",
-}
 _ESCAPE = re.compile(rb"\\(?:([nrt])|x([0-9a-fA-F]{1,2}))")
 _CHARACTERS = {b"n": b"\n", b"r": b"\r", b"t": b"\t"}
 
@@ -59,9 +51,10 @@ def duration_text(seconds: float) -> str:
     return f"{seconds:.0f} s"
 
 
-def marked_encoding(data: bytes) -> tuple[str, bytes]:
-    """The encoding that the first bytes name, and its byte order mark. UTF-8 without a mark."""
-    return next(((encoding, mark) for mark, encoding in _MARKS.items() if data.startswith(mark)), ("utf-8", b""))
+def marked_encoding(data: bytes) -> str:
+    """The encoding of records. They can be binary, so it is UTF-8 unless a byte order mark names another."""
+    encoding = json.detect_encoding(data)
+    return encoding if encoding in ("utf-16", "utf-32") else "utf-8"
 
 
 def unescaped(separator: str) -> str:

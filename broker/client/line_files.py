@@ -511,8 +511,8 @@ def _without_mark(blocks: Iterator[bytes], checks: LineChecks | None) -> Iterato
     for beginning, kind in _NO_TEXT.items():
         if checks and re.match(beginning, data):
             raise InvalidRecord(checks.with_escape(f"the input is {kind}"))
-    encoding, mark = marked_encoding(data)
-    chunks = chain([(data[len(mark) :], len(data))], ((each, len(each)) for each in blocks))
+    encoding = marked_encoding(data)
+    chunks = chain([(data.removeprefix(codecs.BOM_UTF8), len(data))], ((each, len(each)) for each in blocks))
     if encoding == "utf-8":
         yield from chunks
         return

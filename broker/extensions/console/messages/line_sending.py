@@ -130,7 +130,7 @@ class LineSender:
             reason = 'nothing was sent. JSON lines have a field "key", so leave the text between key and value empty'
             raise HttpError(HTTPStatus.BAD_REQUEST, reason)
         text = form.get("lines", "").encode("utf-8", "surrogateescape")
-        if marked_encoding(text)[0] == "utf-8":  # in UTF-16, the same two bytes can be a letter
+        if marked_encoding(text) == "utf-8":  # in UTF-16, the same two bytes can be a letter
             text = text.replace(b"\r\n", b"\n")  # browsers send line breaks as CR LF
         if len(text) > FILE_BYTES_MAX:
             reason = f"nothing was sent, because the lines have more than {FILE_BYTES_MAX:,} bytes"
