@@ -72,7 +72,7 @@ from millstream.raft.ready import (
     Settled,
     SoftState,
 )
-from millstream.raft.storage import MemoryStorage, Storage, limit_bytes
+from millstream.raft.storage import Storage, limit_bytes
 
 __all__ = [
     "NO_DIRECTORY",
@@ -89,7 +89,6 @@ __all__ = [
     "HardState",
     "Heartbeat",
     "HeartbeatResponse",
-    "MemoryStorage",
     "Message",
     "MessageError",
     "Outcome",

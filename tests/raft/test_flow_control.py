@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 from support.raft.members import TWO, Member, Network, leader, only, replicating
+from support.raft.memory_storage import MemoryStorage
 
-from millstream.raft import Configuration, MemoryStorage
+from millstream.raft import Configuration
 from millstream.raft.messages import AppendRequest, AppendResponse, Heartbeat
 from millstream.raft.progress import ProgressState
 

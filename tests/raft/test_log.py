@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 from support.raft.members import entries, storage_with
+from support.raft.memory_storage import MemoryStorage
 
-from millstream.raft import Configuration, Entry, EntryKind, HardState, MemoryStorage, SnapshotMetadata
+from millstream.raft import Configuration, Entry, EntryKind, HardState, SnapshotMetadata
 from millstream.raft.log import RaftLog
 
 ONE = Configuration.of(1)

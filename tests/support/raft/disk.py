@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
-from millstream.raft import Configuration, Entry, MemoryStorage, Ready
+from millstream.raft import Configuration, Entry, Ready
+from support.raft.memory_storage import MemoryStorage
 
 Operation = Callable[[MemoryStorage], object]
 

@@ -13,7 +13,6 @@ from millstream.raft import (
     Entry,
     EntryKind,
     HardState,
-    MemoryStorage,
     Message,
     RaftConfig,
     RaftNode,
@@ -26,6 +25,7 @@ from millstream.raft import (
 from millstream.raft.messages import AppendRequest, AppendResponse, Heartbeat, HeartbeatResponse, VoteResponse
 from millstream.raft.progress import Progress, ProgressState
 from millstream.raft.state import RaftState
+from support.raft.memory_storage import MemoryStorage
 
 Kind = TypeVar("Kind")
 

@@ -9,11 +9,12 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
-from millstream.raft import ConflictingHistory, MemoryStorage, RaftConfig, RaftNode, Storage
+from millstream.raft import ConflictingHistory, RaftConfig, RaftNode, Storage
 from millstream.raft.messages import Message
 from support.raft.cluster import Cluster
 from support.raft.disk import Disk
 from support.raft.invariants import require
+from support.raft.memory_storage import MemoryStorage
 from support.raft.simulated_node import TICK_MS, Faults
 
 # In a real cluster, an election timeout is a second, too.
