@@ -78,9 +78,7 @@ def check_broker_changes(config: BrokerConfig, existing: Mapping[str, str], chan
 
 
 def is_stored_apart(name: str) -> bool:
-    """Whether this dynamic broker setting is stored under a separate resource name in the cluster metadata.
-
-    Nodes of earlier releases would fail if they found it under the broker's normal resource name."""
+    """Whether this dynamic broker setting is stored under a separate resource name in the cluster metadata."""
     if name.startswith(LISTENER_PREFIX):
         return not is_security_setting(name)
     return name in (DIRECTORY_RATE, "log.check.bytes.per.second", "log.check.interval.ms")

@@ -65,7 +65,7 @@ def find_lineages(cluster_ids: Mapping[str, str]) -> tuple[Lineages, str]:
         if lineages is None:
             problems.append(f"{directory} has no file {LINEAGE_FILE} of its cluster")
         elif was_claimed_without_lineage(directory):
-            problems.append(f"{path} may be outdated, because an earlier release has used the directory since")
+            problems.append(f"{path} may be outdated, because the last node in this directory did not renew it")
             unknown = {topic_id: (Lineage(),) * len(each) for topic_id, each in lineages.items()} | unknown
         else:
             found = lineages | found

@@ -4,10 +4,10 @@
  "files": {"orders-0/00000000000000000000.log": [4096, 2774552283], ...}}      size and CRC-32C of each file
 
 With `serve --processes`, the main process runs additional ones. Their backups are in processes/1, processes/2 and so
-on. The format is then 2, and the field `processes` lists these numbers. Earlier releases refuse such a backup.
+on. The format is then 2, and the field `processes` lists these numbers.
 
-`moment_ms` is a time after the segments of all processes were copied, and before their journals. Earlier releases do
-not write it, and ignore it.
+`moment_ms` is a time after the segments of all processes were copied, and before their journals. A manifest may lack
+it.
 """
 
 from __future__ import annotations

@@ -309,7 +309,7 @@ def _common_moment(checked: Checked) -> Moment | None:
 
 def _outdated(checked: Checked) -> set[str]:
     """The partitions that may lack records from before the final copy."""
-    if checked.manifest.moment_ms is None:  # earlier releases copied one process after the other
+    if checked.manifest.moment_ms is None:  # the processes were copied one after the other
         return {name for _, name in checked.segment_ends}
     return {*checked.completeness.behind, *checked.completeness.lost}
 

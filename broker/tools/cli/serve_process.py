@@ -71,7 +71,7 @@ def _run(
         on_stopping=_ignore_stop_signals,
         reports=_Reports(channel),
         other_processes=admin_ports if first["is_first"] else None,
-        process_count=first.get("process_count", 1),  # the supervisor may be of an earlier release
+        process_count=first["process_count"],
         on_joined=on_joined,
         on_checked=on_checked,
     )

@@ -53,7 +53,7 @@ def describe(client: Client, as_json: Json = False) -> None:
     """Show the cluster id, the controller, and the brokers with their versions.
 
     The command connects to each advertised address, and warns if that fails. A broker has no version if it does not
-    answer, is older than 0.5.0, or is not Millstream.
+    answer, or is not Millstream.
 
     \b
     Example:
