@@ -368,11 +368,11 @@ def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], file: str, check
                 is_json = _json_lines([line]) == 1 and not _LOG_LINE.match(text)
             is_list = may_continue and checks.needs_objects and _json_lines([line]) == 1 and text.startswith(b"[")
             if is_list or (may_continue and checks.joins_json and _json_lines(lines[index:]) > 1):
-                yield [*found, *[None] * len(blanks)], size
-                if has_comment:
-                    raise InvalidRecord(checks.with_escape(f"remove the comments, or else {ONE_LINE_EACH}"))
-                yield from _indented_json(chain([(lines[index:], 0)], chunks), file, count + index, checks)
-                return
+                if not has_comment:
+                    yield [*found, *[None] * len(blanks)], size
+                    yield from _indented_json(chain([(lines[index:], 0)], chunks), file, count + index, checks)
+                    return
+                checks.doubt(count + index + 1, f"remove the comments, or else {ONE_LINE_EACH}")
             if blanks:
                 found += [None] * len(blanks) if is_json else blanks
                 if is_json:

@@ -67,10 +67,10 @@ def test_download_of_a_search_has_all_partitions_and_is_imported_with_its_keys(c
 
 
 @pytest.mark.slow
-def test_import_accepts_comments_utf_16_and_an_escaped_tab(cluster, console, topic):
+def test_import_accepts_indented_json_utf_16_and_an_escaped_tab(cluster, console, topic):
     cluster.create_topic(topic)
 
-    console.change(f"/topics/{topic}/lines", lines='\r\n/* 1 */\r\n{\r\n  "a": 1\r\n}')
+    console.change(f"/topics/{topic}/lines", lines='\r\n{\r\n  "a": 1\r\n}')
     console.change(f"/topics/{topic}/lines", lines="\ufefftea\t\u0d0a\r\n".encode("utf-16-be"), key_separator="\\t")
 
     found = [(each.key, each.value.decode()) for each in cluster.records(topic)]

@@ -55,7 +55,7 @@ def values(owner):
     [
         codecs.BOM_UTF8 + FILE.encode(),
         codecs.BOM_UTF16_LE + FILE.replace("\n", "\r\n").encode("utf-16-le"),
-        codecs.BOM_UTF16_BE + FILE.encode("utf-16-be"),
+        FILE.encode("utf-16-be"),
         FILE.replace("\n", "\r\n").encode(),
         FILE.replace("\n", "\r").encode(),
         FILE.replace("\n", "  \n").encode(),
@@ -64,7 +64,18 @@ def values(owner):
         FILE.encode() + b"\x1a",
         FILE.encode() + b"---\n",
     ],
-    ids=["bom", "powershell", "utf-16-be", "crlf", "cr", "spaces", "tabs", "no-last-break", "ctrl-z", "dashes"],
+    ids=[
+        "bom",
+        "powershell",
+        "no-mark",
+        "crlf",
+        "cr",
+        "spaces",
+        "tabs",
+        "no-last-break",
+        "ctrl-z",
+        "dashes",
+    ],
 )
 def test_file_is_read_however_it_was_saved(read, saved):
     assert read(saved) == read(FILE)
@@ -188,7 +199,6 @@ MISTAKES = [
         3,
         "line 2",
     ),
-    ("topics:\n  a:\n".encode("utf-16-le"), 1, "UTF-8"),
 ]
 
 

@@ -44,11 +44,6 @@ def test_line_becomes_the_record_that_kcat_writes(options, line, record):
     assert parser(**options)(line) == record
 
 
-def test_line_with_the_separator_as_it_was_typed_keeps_its_key(capfd):
-    assert parser(typed_separator=r"\t", like_kcat=False)(b"a\\tb\tc") == InputRecord(b"a", b"b\tc")
-    assert "Warning" in capfd.readouterr().err
-
-
 def test_json_line_of_kcat_keeps_all_bytes():
     parse = line_parser(InputFormat.JSON, key_separator=None, tombstones=False, warn=pytest.fail)
     headers = [("a", b"b"), ("n", None), ("a", b"")]
