@@ -1,8 +1,7 @@
 """The tagged field with which the fetches of a follower overlap. Kafka does not have it.
 
 A follower offers it in the first Fetch request of a session. If the response has it, too, all later messages do. The
-leader then continues each partition where its last response ended, and the follower acknowledges separately. Nodes of
-0.5.0 and earlier ignore the field.
+leader then continues each partition where its last response ended, and the follower acknowledges separately.
 
     request            float64  `sent_s` of the last response that the follower has received
                        the acknowledgements
@@ -18,8 +17,8 @@ leader then continues each partition where its last response ended, and the foll
                        int32    partition
                        int64    the offset
 
-A high watermark stands for a partition in which nothing else has changed. Nodes of 0.7.0 and earlier cannot read it, so
-a follower allows it with a second, empty field in the first request.
+A high watermark stands for a partition in which nothing else has changed. A leader of 0.12.0 sends them only if the
+first request has a second, empty field.
 """
 
 from __future__ import annotations
@@ -48,10 +47,6 @@ _HIGH_WATERMARK = Struct(">16siq")
 
 def offer(request: FetchRequest) -> None:
     request.unknown_tagged_fields = [(TAG, _REQUEST.pack(-math.inf)), (HIGH_WATERMARKS_TAG, b"")]
-
-
-def allows_high_watermarks(request: FetchRequest) -> bool:
-    return dict(request.unknown_tagged_fields or ()).keys() >= {TAG, HIGH_WATERMARKS_TAG}
 
 
 def add_to_request(request: FetchRequest, sent_s: float, acknowledgements: Iterable[Acknowledgement]) -> None:

@@ -30,8 +30,7 @@ READING_AWAITED_MS_MAX = 5000
 
 
 class _Reading(NamedTuple):
-    # None if the node's release does not report its clock.
-    origin: int | None
+    origin: int
     uptime_ms: int
     # The origin of this machine's clock at that time.
     own_origin: int
@@ -61,10 +60,10 @@ class ClockComparison:
         self._updated = asyncio.Event()
 
     def add(self, node_id: int, wall_ms: int, round_trip_ms: int) -> None:
-        """Store what a node has just answered. `wall_ms` is negative if it does not report its clock."""
+        """Store what a node has just answered."""
         if round_trip_ms <= ROUND_TRIP_MS_MAX:
             uptime_ms = self._clock.uptime_ms()
-            origin = None if wall_ms < 0 else wall_ms + round_trip_ms // 2 - uptime_ms
+            origin = wall_ms + round_trip_ms // 2 - uptime_ms
             self._readings[node_id] = _Reading(origin, uptime_ms, self._clock.machine_ms() - uptime_ms)
             self.update()
 
@@ -75,7 +74,7 @@ class ClockComparison:
         by_machine: dict[str | int, int] = {}
         for node_id, reading in sorted(self._readings.items(), key=lambda item: item[1].uptime_ms):
             machine = machines.get(node_id) or node_id
-            if reading.origin is not None and machine != self._machine:
+            if machine != self._machine:
                 by_machine[machine] = reading.origin
         self._clock.compare_with(sorted(by_machine.values()) if self._readings or self._is_only_voter() else None)
         self._updated.set()
@@ -101,7 +100,7 @@ class ClockComparison:
         return {
             node_id: self._clock.agreement(reading.origin)
             for node_id, reading in self._readings.items()
-            if reading.origin is not None and node_id not in self._machines()
+            if node_id not in self._machines()
         }
 
 

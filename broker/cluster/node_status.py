@@ -86,8 +86,8 @@ class Answer:
     wants_handover: bool = False
     # The controller's metadata offset while it asks for probes of the disk.
     probes_at_offset: int | None = None
-    # The answer to `DiskReport.asks_to_stop`. None from an earlier release.
-    may_stop: bool | None = False
+    # The answer to `DiskReport.asks_to_stop`.
+    may_stop: bool = False
 
 
 class NodeStatus:
@@ -215,7 +215,7 @@ class NodeStatus:
         return self._answer.wants_handover and self.is_provisional
 
     @property
-    def may_stop(self) -> bool | None:
+    def may_stop(self) -> bool:
         """The controller's answer, which counts when the demotion is committed."""
         return self._answer.may_stop and self.is_demoted
 

@@ -21,8 +21,6 @@ from millstream.broker.network import PeerUnreachable
 ANSWER_MAX_S = 0.1
 # The same for a broker that wants to stop. It serves meanwhile, so its successors may be slow or far away.
 ANSWER_BEFORE_STOP_MAX_S = 1.0
-# Stands in for the incarnation id of a node that runs an older release, which does not send that id.
-UNKNOWN_INCARNATION = bytes(16)
 
 # Returns the incarnation id of the process that runs on a node now. Raises PeerUnreachable.
 Probe = Callable[[int], Awaitable[bytes]]
@@ -43,6 +41,6 @@ async def brokers_without_answer(probe: Probe, brokers: Iterable[BrokerRegistrat
 
 async def _is_alive(probe: Probe, broker: BrokerRegistration) -> bool:
     try:
-        return await probe(broker.node_id) in (broker.incarnation_id, UNKNOWN_INCARNATION)
+        return await probe(broker.node_id) == broker.incarnation_id
     except PeerUnreachable:
         return False

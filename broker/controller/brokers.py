@@ -185,7 +185,7 @@ class BrokerManager:
         if heartbeat.wants_shut_down and self._is_active:
             await self._failures.until_known()
             await self._failures.ask_brokers(but=node_id, wait_s=ANSWER_BEFORE_STOP_MAX_S)
-        if self._is_active and (heartbeat.settings is not None or not heartbeat.sends_settings):
+        if self._is_active and heartbeat.settings is not None:
             registered(self._proposals.image, node_id, heartbeat.broker_epoch)
             self.publish_settings(node_id, heartbeat.settings)
         image = self._proposals.image
@@ -223,7 +223,7 @@ class BrokerManager:
         """The answer to `DiskReport.asks_to_stop`."""
         return self._is_active and self._remedies.confirms_stop(node_id)
 
-    def publish_settings(self, node_id: int, settings: PublishedSettings | None) -> None:
+    def publish_settings(self, node_id: int, settings: PublishedSettings) -> None:
         """Does not wait for the commit: a node sends its settings until it finds them in the metadata."""
         if self._is_active and (records := decide_settings(self._proposals.image, node_id, settings)):
             self._changes.submit(records, f"could not publish the settings of node {node_id}")

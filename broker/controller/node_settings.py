@@ -13,10 +13,12 @@ from msgspec.structs import replace
 
 from millstream.broker.config import MIN_ISR, SCOPES, Scope
 from millstream.broker.metadata import (
+    RESOURCE_BROKER,
     ConfigRecord,
     MetadataImage,
     PublishedSettings,
     SettingsHistory,
+    automatic_min_isr,
     settings_by_node,
     settings_of,
     settings_record,
@@ -24,7 +26,7 @@ from millstream.broker.metadata import (
 
 
 def decide_settings(image: MetadataImage, node_id: int, settings: PublishedSettings | None) -> list[ConfigRecord]:
-    """Publish the settings of a node, if they have changed. None stands for a release that does not send them."""
+    """Publish the settings of a node, if they have changed. None removes them."""
     if settings == settings_of(image, node_id):
         return []
     nodes = settings_by_node(image)
@@ -38,10 +40,10 @@ def decide_settings(image: MetadataImage, node_id: int, settings: PublishedSetti
         if SCOPES.get(name, Scope.BROKER) is not Scope.BROKER and settings.uses(name)
     }
     own = SettingsHistory(settings.is_broker, settings.is_controller, settings.values, former.changes | changes)
-    return [settings_record(node_id, own), *decide_changes(nodes, changes)]
+    return [settings_record(node_id, own), *_note_changes(nodes, changes)]
 
 
-def decide_changes(nodes: Mapping[int, SettingsHistory], changes: Mapping[str, str | None]) -> list[ConfigRecord]:
+def _note_changes(nodes: Mapping[int, SettingsHistory], changes: Mapping[str, str | None]) -> list[ConfigRecord]:
     """Note for each of `nodes` what an operator has changed on another one."""
     return [
         settings_record(node_id, replace(each, changes={**each.changes, **changes}))
@@ -80,12 +82,11 @@ def decide_absent_nodes(image: MetadataImage, absent: Collection[int]) -> list[C
 
 
 def _with_changes(absent: SettingsHistory, present: Collection[SettingsHistory]) -> dict[str, str]:
-    """A change counts while a running node has it. A lower minimum may come from a node that publishes nothing."""
+    """A change counts while a running node has it."""
     changes = {
         name: value
         for name, value in absent.changes.items()
         if any(each.configured.get(name) == value for each in present)
-        or (name == MIN_ISR and int(value or 1) < int(absent.configured.get(name, 1)))
     }
     return {name: value for name, value in (absent.configured | changes).items() if value is not None}
 
@@ -97,3 +98,9 @@ def decide_departed_nodes(image: MetadataImage, voters: Collection[int]) -> list
         for node_id, each in settings_by_node(image).items()
         if node_id not in (image.brokers if each.is_broker else voters)
     ]
+
+
+def decide_automatic_minimum(image: MetadataImage, voters: Collection[int]) -> list[ConfigRecord]:
+    """Remove a stored default such as "+2" when every node has published the value that it asks for."""
+    is_needless = automatic_min_isr(image) and settings_by_node(image).keys() >= {*image.brokers, *voters}
+    return [ConfigRecord(RESOURCE_BROKER, "", MIN_ISR, None)] if is_needless else []

@@ -15,7 +15,7 @@ import logging
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 
-from millstream.broker.controller.alive_brokers import ANSWER_MAX_S, UNKNOWN_INCARNATION, Probe
+from millstream.broker.controller.alive_brokers import ANSWER_MAX_S, Probe
 from millstream.broker.controller.proposals import Proposals
 from millstream.broker.event_loop.background import shared
 from millstream.broker.hosts import host_and_port
@@ -108,10 +108,10 @@ class VoterManager:
         """Before a process joins: raises KafkaError DUPLICATE_BROKER_REGISTRATION if another one of this node runs.
 
         Usually, one of them has a copy of the other's data directory. Does nothing if this node is not the leader."""
-        if not self._quorum.is_leader or incarnation_id == UNKNOWN_INCARNATION:
+        if not self._quorum.is_leader:
             return
         running = await self._running(node_id)
-        if running in (b"", UNKNOWN_INCARNATION, incarnation_id):
+        if running in (b"", incarnation_id):
             return
         known = self._proposals.image.members.get(node_id, NO_ADDRESS)
         where = f" at {host_and_port(*known)}" if known != NO_ADDRESS else ""

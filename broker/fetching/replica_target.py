@@ -8,7 +8,7 @@ a session without a window, it is also paused after each response with records.
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple, cast
 
@@ -40,8 +40,8 @@ class Window:
 
     is_offered: bool = False
     used_bytes: int = 0
-    # Those of the next response. None if the follower needs a whole `PartitionData` for each.
-    high_watermarks: list[HighWatermark] | None = None
+    # Those of the next response. Without `is_offered`, each needs a whole `PartitionData`.
+    high_watermarks: list[HighWatermark] = field(default_factory=list)
 
 
 class ReplicaTarget:
@@ -191,7 +191,7 @@ class ReplicaTarget:
         elif start_offset == self._sent_start_offset:
             if high_watermark == self._sent_high_watermark:
                 return None
-            if window.high_watermarks is not None:
+            if window.is_offered:
                 window.high_watermarks.append((partition.topic_id, partition.index, high_watermark))
                 self._sent_high_watermark = high_watermark
                 return None

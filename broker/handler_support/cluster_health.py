@@ -141,5 +141,4 @@ async def _ask(services: Services, node_id: int) -> list[Finding]:
                 node_id,
             )
         ]
-    # Nodes of an earlier version send no findings.
     return findings_in(response.unknown_tagged_fields) or []

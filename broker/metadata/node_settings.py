@@ -1,11 +1,10 @@
 """The static settings that nodes have published in the metadata log, and the values that follow from them.
 
-Each node has one config record with JSON, under a resource name that earlier releases never read. So this needs no
-metadata.version. `config/scopes.py` says which settings are published.
+Each node has one config record with JSON, under a resource name of its own. `config/scopes.py` says which settings are
+published.
 
 min.insync.replicas is the highest value that any node asks for. If no node sets it, it depends on a partition's
 replicas. Every node derives it from the same records, so it does not depend on which controller is active.
-For nodes that publish nothing, see `cluster/older_nodes.py`.
 For absent nodes, see `controller/node_settings.py`.
 """
 
@@ -67,7 +66,7 @@ class PublishedSettings(msgspec.Struct, frozen=True):
 
 
 class SettingsHistory(PublishedSettings, frozen=True, omit_defaults=True):
-    """The whole record of a node. Earlier releases ignore these fields, and use the same `values`.
+    """The whole record of a node.
 
     `changes`: the last value that an operator gave each setting on any node, since this one joined. None removed it.
     `own_values`: what the node has published, if the controller has put other `values` in their place."""
@@ -127,7 +126,7 @@ def operators_defaults(image: MetadataImage) -> dict[str, str]:
 
 
 def automatic_min_isr(image: MetadataImage) -> int:
-    """The cluster-wide min.insync.replicas that nodes have set for those of an earlier release, or 0."""
+    """The cluster-wide min.insync.replicas that stands for nodes without published settings, or 0."""
     text = image.default_broker_configs().get(MIN_ISR, "")
     return int(text) if text.startswith(AUTOMATIC) else 0
 
@@ -140,10 +139,8 @@ def asked_min_isr(image: MetadataImage, node_id: int, static: int) -> int:
 def cluster_min_isr(image: MetadataImage) -> int:
     """The min.insync.replicas of topics without their own. No node that has published its settings uses less."""
     published = settings_by_node(image)
-    asked = [asked_min_isr(image, node_id, each.min_isr) for node_id, each in published.items()]
-    for node_id in image.brokers.keys() - published.keys():
-        # The controller may be of an earlier release, too, and then ignores the values of single brokers.
-        asked += [asked_min_isr(image, node_id, 1), int(image.default_broker_configs().get(MIN_ISR, 1))]
+    static = dict.fromkeys(image.brokers, 1) | {node_id: each.min_isr for node_id, each in published.items()}
+    asked = [asked_min_isr(image, node_id, value) for node_id, value in static.items()]
     return max(1, automatic_min_isr(image), *asked)
 
 
@@ -172,9 +169,9 @@ def min_isr_source(image: MetadataImage) -> MinIsrSource:
     if asking := [node_id for node_id in asking if not published[node_id].is_overruled(MIN_ISR)]:
         return MinIsrSource(f"the configuration of {name_nodes(asking)}")
     if automatic_min_isr(image):
-        older = sorted(image.brokers.keys() - published.keys())
-        nodes = name_nodes(older) if older else "a controller"
-        return MinIsrSource(f"the dynamic default {AUTOMATIC}{minimum}, which stands for {nodes} of an earlier release")
+        absent = sorted(image.brokers.keys() - published.keys())
+        nodes = name_nodes(absent) if absent else "a controller"
+        return MinIsrSource(f"the dynamic default {AUTOMATIC}{minimum}, which stands for {nodes}")
     return MinIsrSource("the configuration of the brokers")
 
 

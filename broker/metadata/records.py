@@ -7,7 +7,7 @@ array of two:
 
 Fields with their default value are omitted. Readers refuse unknown format versions, kinds and fields
 (`UnknownMetadata`), because a broker that skipped one would have a different image than the others. Each new kind of
-record or field needs a new format version, see `formats`.
+record or field needs a new format version, which nodes write only from a new metadata.version on.
 """
 
 from __future__ import annotations
@@ -21,10 +21,7 @@ from millstream.broker.metadata.remote_logs import RemoteSegment, RemoteState
 from millstream.broker.security import Acl, QuotaEntity
 from millstream.protocol.config_numbers import ResourceType
 
-# Format 2 added addresses of quorum members, and adding and removing replicas. Format 3 added features of brokers.
-# Format 4 added directory ids. Format 5 added access control lists, SCRAM credentials, delegation tokens and client
-# quotas. Format 6 added remote segments. Format 7 added eligible replicas and the epochs of unclean elections. Format 8
-# added machines of brokers, and mirrors.
+# Each format contains the lower ones, which lack some kinds of records and some fields.
 FORMAT_VERSION = 8
 
 # Resource types with configs in the metadata. Plain numbers, as in the records.
@@ -98,7 +95,7 @@ class BrokerChangeRecord(_Record, frozen=True, tag="broker_change"):
     in_controlled_shutdown: bool | None = None
     # If true, clears the broker's flag `BrokerRegistration.awaits_leaders`.
     leaders_are_known: bool = False
-    # Sets the machine that the broker runs on, if it registered before metadata.version allowed that field.
+    # Sets the machine that the broker runs on, if its registration was stored without that field.
     machine: str | None = None
 
 
@@ -350,9 +347,9 @@ _envelope_decoder = msgspec.msgpack.Decoder(_Envelope)
 _records_decoder = msgspec.msgpack.Decoder(list[MetadataRecord])
 
 
-def encode_entry(records: Sequence[MetadataRecord], format_version: int) -> bytes:
-    """Returns the payload of one log entry. To have `format_version` chosen, call `formats.encode_records`."""
-    return _encoder.encode((format_version, records))
+def encode_records(records: Sequence[MetadataRecord]) -> bytes:
+    """The payload of one log entry."""
+    return _encoder.encode((FORMAT_VERSION, records))
 
 
 def decode_records(payload: bytes | bytearray | memoryview) -> list[MetadataRecord]:

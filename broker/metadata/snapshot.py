@@ -8,9 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from millstream.broker.metadata import records as kinds
-from millstream.broker.metadata.formats import encode_records
 from millstream.broker.metadata.image import BrokerRegistration, MetadataImage, TopicImage
-from millstream.broker.metadata.records import MetadataRecord, decode_records
+from millstream.broker.metadata.records import MetadataRecord, decode_records, encode_records
 from millstream.broker.metadata.remote_logs import RemoteLog, RemoteState
 from millstream.broker.security import DelegationToken, ScramCredential
 from millstream.protocol import ZERO_UUID
@@ -32,7 +31,7 @@ def image_records(image: MetadataImage) -> Iterator[MetadataRecord]:
     for broker in image.brokers.values():
         yield _registration_record(broker)
     for name in image.deleted_topic_names:
-        # Created and removed again. This needs no record of its own, so releases that keep no such names can read it.
+        # Created and removed again. So the name needs no record of its own.
         yield kinds.TopicRecord(name, ZERO_UUID)
         yield kinds.RemoveTopicRecord(ZERO_UUID)
     for topic in image.topics_by_id.values():

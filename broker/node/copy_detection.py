@@ -128,4 +128,4 @@ class CopyDetection:
         )
         with suppress(KafkaError):
             await self._channel.send(request, RemoteLogResponse, version=0, timeout_ms=TIMEOUT_MS)
-        await asyncio.sleep(RETRY_S)  # a controller of an earlier release refuses every attempt
+        await asyncio.sleep(RETRY_S)  # until this node has applied the record

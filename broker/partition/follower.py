@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from millstream.broker.event_loop.callbacks import ignore
 
-# The `unclean_leader_epoch` that accepts any truncation, for a metadata.version that does not record unclean elections.
+# The `unclean_leader_epoch` that accepts any truncation.
 ANY_EPOCH = 2**31 - 1
 
 

@@ -5,8 +5,6 @@ have lost its end. So the broker reports such replicas before it leads anything,
 missing one until another replica leads: see `controller/lost_replicas.py`.
 A partition without another replica waits, too, but only if its directory is missing: no copy could restore a lost end.
 
-A node of a release before 2026-12-26 notices lost files only if the log ends before its stored high watermark.
-
 A detected loss must outlast a restart. So the checkpoint file keeps the old high watermark of a replica that lost
 records until the replica has all of them again. Otherwise the next start would find nothing missing.
 """
@@ -153,9 +151,8 @@ class ReplicaFiles:
             return False
         if assigned.leader == NO_LEADER:
             return True
-        # A controller of an older version may elect this replica although it lost its files. Only an unclean election
-        # accepts that loss. Until this broker has joined, the last unclean election may be older than the loss, so it
-        # does not count. An only replica has no other election, whether or not the metadata.version stores its kind.
+        # Only an unclean election accepts a loss, and an only replica has no other election. Until this broker has
+        # joined, the last unclean election may be older than the loss, so it does not count.
         is_unclean = assigned.unclean_leader_epoch == assigned.leader_epoch or len(assigned.replicas) == 1
         is_accepted = self._has_joined and is_unclean
         return assigned.leader == self._node_id and key in self.lost and not is_accepted
@@ -194,7 +191,6 @@ class ReplicaFiles:
                 continue
             assigned = topic.partitions[key[1]]
             state = self._state(topic, assigned)
-            # A controller of 0.8.0 would also elect a replica outside the ISR.
             if self._ahead.get(key) == assigned.leader_epoch and self._node_id in assigned.isr:
                 state = ReplicaState.AHEAD_OF_LEADER
             elif key not in self._leaderless:

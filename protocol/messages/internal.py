@@ -17,8 +17,7 @@ ReadReplica (10008): a broker asks another replica for batches that are damaged 
 FetchRaftMessages (10009): a broker without the controller role waits for a controller's Raft messages.
 
 On each connection a node first requests the other node's versions (ApiVersions, on the controller listener). It then
-uses the newest version that both support. Old versions must remain here as long as a cluster may contain nodes that
-use them.
+uses the newest version that both support. A version stays while the previous release sends it.
 
 Each node sends its own address, because a node that joins only knows the configured addresses.
 """
@@ -109,7 +108,7 @@ class JoinQuorumRequest(Request, api=PrivateApiKey.JOIN_QUORUM, versions=(0, 3))
     # True if the node is configured as a voter, began with an empty disk, and still waits to become a voter. It stays
     # true across restarts.
     begins_as_voter: Boolean = field(since=1, default=False)
-    # The id of the asking process, as in RaftMessagesResponse. Zero if the node's version does not send it.
+    # The id of the asking process, as in RaftMessagesResponse.
     incarnation_id: Uuid = field(since=2)
     # True if the node fetches its Raft messages. `host` and `port` are then those of its inter-broker listener.
     fetches: Boolean = field(since=3, default=False)

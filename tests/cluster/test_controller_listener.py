@@ -1,4 +1,4 @@
-"""Admin clients at the listener of a controller (KIP-919), and controllers that connect to a broker with ACLs."""
+"""Admin clients at the listener of a controller (KIP-919), and controllers beside a broker with ACLs."""
 
 from __future__ import annotations
 
@@ -6,22 +6,17 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-import trustme
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.cluster_process import ClusterProcess
-from support.processes.former_version import WITH_METADATA_PORT, former_version
 from support.processes.ports import free_ports
 from support.processes.raw_client import RawClient
-from support.processes.secure_broker import write_certificate
 from support.waiting import pause
 
-from millstream.broker.security import PlainClient
 from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.config_numbers import AlterOperation, ResourceType
 from millstream.protocol.messages import configs
 from millstream.protocol.messages.api_versions import ApiVersionsRequest
 from millstream.protocol.messages.cluster import DescribeClusterRequest
-from millstream.protocol.messages.metadata import MetadataRequest
 from millstream.protocol.messages.quorum import DescribeQuorumRequest
 
 CONTROLLERS = DescribeClusterRequest(endpoint_type=2)
@@ -168,17 +163,6 @@ def roles(tmp_path: Path) -> Iterator[SeparateRoles]:
             node.kill()
 
 
-@pytest.fixture(scope="module")
-def former(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return former_version(WITH_METADATA_PORT, tmp_path_factory.mktemp("former"))
-
-
-@pytest.fixture
-def former_controller(roles: SeparateRoles, former: Path) -> None:
-    """It connects to the broker, which must decide whether to accept it."""
-    roles.controller.source = former
-
-
 @pytest.mark.exhaustive
 def test_controllers_need_no_permission_at_a_broker(roles: SeparateRoles) -> None:
     roles.log_in_at_controllers(controller="other", broker="one")
@@ -187,55 +171,3 @@ def test_controllers_need_no_permission_at_a_broker(roles: SeparateRoles) -> Non
     roles.broker.start()
 
     assert "super.users" not in roles.broker.log_text()
-
-
-@pytest.mark.exhaustive
-@pytest.mark.usefixtures("former_controller")
-@pytest.mark.parametrize("has_logins", [False, True])
-def test_broker_with_acls_joins_controllers_that_are_no_super_users(roles: SeparateRoles, has_logins: bool) -> None:
-    if has_logins:
-        roles.log_in_at_controllers(controller="one", broker="one")
-    start_controller(roles.controller)
-
-    roles.broker.start()
-
-    with RawClient(roles.broker.bootstrap) as client:
-        client.log_in(PlainClient("node", "a"))
-        assert [each.node_id for each in client.call(MetadataRequest(topics=[]), version=9).brokers] == [1]
-    assert roles.broker.log_text().count("they are recognised by their addresses") == 1
-
-
-@pytest.mark.exhaustive
-@pytest.mark.usefixtures("former_controller")
-def test_broker_ends_with_advice_when_controllers_log_in_as_an_unknown_user(roles: SeparateRoles) -> None:
-    roles.log_in_at_controllers(controller="other", broker="one")
-    start_controller(roles.controller)
-
-    assert roles.broker.begin().wait(60) == 1
-
-    assert "as User:other, which may not send it the metadata: add it to super.users" in roles.broker.log_text()
-
-
-@pytest.mark.exhaustive
-@pytest.mark.usefixtures("former_controller")
-def test_broker_takes_no_metadata_without_a_certificate_when_controllers_use_tls(
-    roles: SeparateRoles, tmp_path: Path
-) -> None:
-    """The broker's port for the metadata asks for no certificate. Any program on the controller's host could use it."""
-    authority = trustme.CA()
-    authority.cert_pem.write_to_path(str(tmp_path / "authority.pem"))
-    write_certificate(authority.issue_cert("127.0.0.1", common_name="node"), tmp_path / "node.pem")
-    for node in (roles.controller, roles.broker):
-        node.settings |= {
-            "listener.security.protocol.map": "CLIENTS:SASL_PLAINTEXT,CONTROLLER:SSL",
-            "ssl.keystore.location": str(tmp_path / "node.pem"),
-            "ssl.truststore.location": str(tmp_path / "authority.pem"),
-        }
-    roles.controller.settings["listener.name.controller.ssl.client.auth"] = "required"
-    start_controller(roles.controller)
-
-    process = roles.broker.begin()
-
-    assert process.stdout.readline() == b""
-    assert process.wait(60) == 1
-    assert "set listener.name.controller.ssl.client.auth=required" in roles.broker.log_text()

@@ -1,48 +1,17 @@
-"""Data of release 0.5.0 opens whole, and that release can use it again until `metadata.version` is raised."""
+"""Data of every release opens whole."""
 
 from __future__ import annotations
 
-import shutil
-
 import pytest
 from support.faults.wire import Wire
-from support.log import batch, keyed_batch, records_of
+from support.log import keyed_batch, records_of
 from support.processes.broker_process import BrokerProcess
 from support.processes.former_version import former_version
 from support.waiting import wait_until
 
-from millstream.broker.metadata import CHECKED_STORAGE_MIN_LEVEL, METADATA_VERSION
-from millstream.broker.tools.cli.app import run
-from millstream.protocol.messages.cluster import FeatureUpdateKey, UpdateFeaturesRequest
-from millstream.wal.segment_file import SALTED_VERSION
-
 pytestmark = pytest.mark.exhaustive
 
 RELEASE = "71a15fa6"
-
-
-def is_salted(node, journal):
-    return int.from_bytes(max((node.data_directory / journal).glob("*.wal")).read_bytes()[12:16]) == SALTED_VERSION
-
-
-def test_journals_become_salted_only_when_the_level_is_raised(tmp_path):
-    release, node = former_version(RELEASE, tmp_path / "release"), BrokerProcess(tmp_path / "node")
-    values, topics = [b"small", bytes(300_000), b"in the journal"], []
-    update = FeatureUpdateKey(feature=METADATA_VERSION, max_version_level=CHECKED_STORAGE_MIN_LEVEL)
-
-    for node.source, is_raised in ((release, False), (None, False), (release, False), (None, True), (None, True)):
-        with node, Wire(node.bootstrap) as wire:  # ends with kill -9
-            for topic in topics:
-                assert [record.value for record in records_of(wire.fetch(topic).records)] == values
-            if is_raised:
-                assert not wire.call(UpdateFeaturesRequest(feature_updates=[update]), 2).error_code
-            topics.append(f"run-{len(topics)}")
-            wire.create_topic(topics[-1])
-            assert [wire.produce(topics[-1], batch(value)).base_offset for value in values] == [0, 1, 2]
-        assert is_salted(node, "journal") == is_salted(node, "metadata") == is_raised
-        # Only the journal can restore the last record.
-        segment = node.data_directory / f"{topics[-1]}-0" / "00000000000000000000.log"
-        segment.write_bytes(segment.read_bytes()[:-5])
 
 
 def test_every_fetch_finds_the_next_record_in_a_log_that_the_release_compacted(tmp_path):
@@ -64,17 +33,3 @@ def test_every_fetch_finds_the_next_record_in_a_log_that_the_release_compacted(t
     node.source = None
     with node, Wire(node.bootstrap) as wire:
         assert next_offsets(wire) == [0, 2, 2, 4, 4, 5, 6]
-
-
-def test_loss_of_an_only_replica_can_be_accepted_at_a_level_that_stores_no_unclean_elections(tmp_path):
-    node = BrokerProcess(tmp_path / "node")
-    node.source = former_version("39dd1ea6", tmp_path / "release")
-    with node, Wire(node.bootstrap) as wire:
-        wire.create_topic("orders")
-        assert not wire.produce("orders", batch(b"lost")).error_code
-    shutil.rmtree(node.data_directory / "orders-0")
-    node.source = None
-    with node, Wire(node.bootstrap) as wire:
-        assert wire.produce("orders", batch(b"refused")).error_code
-        assert run(["partitions", "elect-leaders", "orders:0", "--unclean", "--yes", "-b", node.bootstrap]) == 0
-        assert wire.produce("orders", batch(b"new")).base_offset == 0

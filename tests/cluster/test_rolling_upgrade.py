@@ -16,7 +16,6 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import wait_until_all_in_sync
 from support.processes.former_version import (
-    WITH_METADATA_PORT,
     WITHOUT_DEFAULT_MIN_ISR,
     former_refs,
     former_version,
@@ -224,8 +223,7 @@ def test_unfinished_upgrade_can_be_reverted(cluster: ClusterProcess, former: Pat
 
 
 @pytest.mark.parametrize("order", [(1, 2, 3), (3, 2, 1)], ids=["controller first", "brokers first"])
-def test_brokers_without_the_controller_role_are_upgraded_in_any_order(tmp_path: Path, order: tuple[int, ...]) -> None:
-    former = former_version(WITH_METADATA_PORT, tmp_path / "former")
+def test_brokers_without_the_controller_role_are_upgraded_in_any_order(tmp_path, former, order):
     cluster = ClusterProcess(tmp_path)
     for node_id, node in cluster.nodes.items():
         node.source = former

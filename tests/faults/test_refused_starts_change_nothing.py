@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import msgspec
 import pytest
 from support.exhaustive import mostly_exhaustive
 from support.faults.directory_tree import tree
@@ -22,7 +23,7 @@ from support.processes.confluent import create_topic
 from support.processes.ports import free_run_of_ports
 
 from millstream.broker.metadata import TRANSACTION_VERSION, ClusterIdRecord, FeatureLevelRecord, MetadataRecord
-from millstream.broker.metadata.records import FORMAT_VERSION, encode_entry
+from millstream.broker.metadata.records import FORMAT_VERSION
 from millstream.broker.metadata_log.log_storage import _ENTRY, ENTRY
 from millstream.raft import EntryKind
 from millstream.wal import Journal, OsFilesystem
@@ -74,7 +75,7 @@ def add_metadata(record: MetadataRecord, record_format: int = FORMAT_VERSION) ->
         journal = Journal.open(OsFilesystem(), str(data / "metadata"))
         last = [entry for entry in journal.replay() if entry.kind == ENTRY][-1]
         term, index, _ = _ENTRY.unpack_from(last.payload)
-        content = encode_entry([record], record_format)
+        content = msgspec.msgpack.encode((record_format, [record]))
         journal.enqueue(ENTRY, [_ENTRY.pack(term, index + 1, EntryKind.NORMAL), content])
         journal.commit()
         journal.close()

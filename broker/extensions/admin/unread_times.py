@@ -47,8 +47,7 @@ class UnreadTimes:
         times, elsewhere = await self._slices.run(self._here(groups, ends))
         batches_left, bytes_left = BATCHES_MAX, BYTES_MAX
         for leader, positions in elsewhere.items():
-            # A leader of 0.7.0 counts these bytes as consumed unless the client id is like that of a follower.
-            peer = self._connect(leader, f"broker-{self._services.node_id}-fetcher-metrics")
+            peer = self._connect(leader, f"broker-{self._services.node_id}-metrics")
             try:
                 for position in positions:
                     if not batches_left or bytes_left <= 0:

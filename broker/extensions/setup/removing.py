@@ -12,10 +12,8 @@ from millstream.broker.client.mirrors import DeleteMirror, Outcome, send_command
 from millstream.broker.client.quotas import alter_quotas, comparable, describe_quotas
 from millstream.broker.client.topics import delete_topics
 from millstream.broker.client.users import alter_user, describe_users
-from millstream.broker.config import MIN_ISR
 from millstream.broker.extensions.setup.description import Setup
 from millstream.broker.metadata import MetadataImage
-from millstream.broker.stored_marks import AUTOMATIC
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.transaction_states import ListTransactionsRequest, ListTransactionsResponse
@@ -44,11 +42,7 @@ def remove_settings(client: Client, image: MetadataImage, setup: Setup) -> None:
     resources += [(ResourceType.BROKER, name) for name in (*map(str, image.brokers), "")]
     for kind, name in resources:
         wanted = setup.groups[name].settings if kind is ResourceType.GROUP and name in setup.groups else {}
-        others = [
-            key
-            for key, value in image.resource_configs(kind, name).items()
-            if key not in wanted and not (key == MIN_ISR and value.startswith(AUTOMATIC))
-        ]
+        others = [key for key in image.resource_configs(kind, name) if key not in wanted]
         if others:
             alter_configs(client, kind, name, Alterations(delete=others), validate_only=False)
 

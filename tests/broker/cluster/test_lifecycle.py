@@ -6,9 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection
 
 import pytest
-from simulation import SimulatedFilesystem
 from support.groups.loop import VirtualTimeLoop
-from support.processes.images import after, cluster_of
 
 from millstream.broker.cluster import (
     BrokerLifecycle,
@@ -16,14 +14,10 @@ from millstream.broker.cluster import (
     NodeStatus,
     Observation,
     Status,
-    read_replica_reports,
 )
 from millstream.broker.config import BrokerConfig
-from millstream.broker.controller.broker_registry import Heartbeat, Registration, decide_heartbeat, decide_registration
 from millstream.broker.event_loop.slices import Steps, finish
-from millstream.broker.log import LogManager
 from millstream.broker.metadata import (
-    NO_LEADER,
     BrokerChangeRecord,
     BrokerEndpoint,
     BrokerRegistrationRecord,
@@ -32,8 +26,6 @@ from millstream.broker.metadata import (
     machine_in,
 )
 from millstream.broker.network import PeerConnector
-from millstream.broker.partition import ReplicaFiles
-from millstream.broker.stored_marks import FILES_LOST
 from millstream.protocol import Request, Response
 from millstream.protocol.messages.controller import (
     BrokerHeartbeatRequest,
@@ -133,41 +125,6 @@ def test_broker_is_not_isolated_when_its_image_shows_it_unfenced_before_the_hear
         return status.state
 
     assert VirtualTimeLoop().run(life()) is Status.SERVING
-
-
-def test_broker_stays_fenced_when_its_image_has_reached_its_epoch_but_not_its_registration():
-    """An older controller gives too low an epoch. Unfenced, the broker would lead without its lost files."""
-    before = cluster_of(2, partitions=[((1, 2), (1,), 1)])
-    publisher, decisions = MetadataPublisher(before), asyncio.Queue()
-    records, epoch = decide_registration(before, Registration(NODE_ID, INCARNATION, {}), has_valid_session=False)
-
-    class Controller:
-        async def serve(self, request, version):
-            if isinstance(request, BrokerRegistrationRequest):
-                finish(publisher.apply([[OTHER]], epoch))
-                return BrokerRegistrationResponse(broker_epoch=epoch)
-            reports, _ = read_replica_reports(request)
-            heartbeat = Heartbeat(NODE_ID, epoch, request.current_metadata_offset, replica_reports=reports)
-            decisions.put_nowait(decide_heartbeat(after(before, records), heartbeat, may_be_unclean=lambda _: False))
-            return BrokerHeartbeatResponse(is_fenced=True)
-
-    async def life():
-        logs = LogManager(SimulatedFilesystem(seed=1), "data")
-        logs.load_all()
-        lifecycle = lifecycle_of(Controller(), publisher, NodeStatus())
-        lifecycle.set_directory_state(before.metadata_offset, ReplicaFiles(logs, NODE_ID, {}))
-        starting = asyncio.create_task(lifecycle.start({}))
-        early = await decisions.get()
-        finish(publisher.apply([records], epoch + 1))
-        later = await decisions.get()
-        starting.cancel()
-        await lifecycle.stop()
-        return early, later
-
-    early, later = asyncio.run(life())
-
-    assert (early.is_fenced, early.records) == (True, [])
-    assert [(each.leader, each.last_directory) for each in later.records] == [(NO_LEADER, FILES_LOST)]
 
 
 def test_heartbeats_have_the_machine_while_the_metadata_do_not() -> None:

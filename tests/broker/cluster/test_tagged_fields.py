@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import struct
-
-from millstream.broker.cluster import DiskReport, read_disk_report, read_handover
+from millstream.broker.cluster import DiskReport, read_disk_report
 from millstream.broker.cluster.tagged_fields import (
-    DISK_TAG,
     PARTITIONS_MAX,
     REPLICA_REPORTS_MAX,
-    REPLICA_REPORTS_TAG,
     UNKNOWN_OFFSET,
     read_directory_state,
     read_replica_reports,
@@ -73,17 +69,6 @@ def test_controller_knows_that_a_heartbeat_does_not_have_all_reports() -> None:
     assert (len(reports), has_more) == (REPLICA_REPORTS_MAX, True)
 
 
-def test_lost_start_is_also_reported_in_a_state_that_release_0_9_0_knows():
-    reports = {(TOPIC_ID, 0): ReplicaReport(ReplicaState.LOST_START, 7, 6, 200)}
-    request = BrokerHeartbeatRequest()
-
-    write_replica_reports(request, reports)
-
-    released = struct.pack(">16sibiiq", TOPIC_ID, 0, ReplicaState.LOST_RECORDS, 7, 6, 200)
-    assert released in dict(request.unknown_tagged_fields)[REPLICA_REPORTS_TAG]
-    assert received(reports) == (reports, False)
-
-
 def received(reports: ReplicaReports) -> tuple[ReplicaReports, bool]:
     request = BrokerHeartbeatRequest()
     write_unreachable_leaders(request, [2])
@@ -93,25 +78,14 @@ def received(reports: ReplicaReports) -> tuple[ReplicaReports, bool]:
     return read_replica_reports(decoded)
 
 
-def test_heartbeats_are_compatible_with_release_0_5_0():
-    released = struct.pack(">q?q?", 300, True, 250, False)
-    old, new = BrokerHeartbeatRequest(), BrokerHeartbeatRequest()
-    old.unknown_tagged_fields = [(DISK_TAG, released)]
-
-    write_disk_report(new, DiskReport(300, True, 250, load_bytes=7))
-
-    assert (read_disk_report(old), read_handover(old)) == (DiskReport(300, True, 250), None)
-    assert dict(new.unknown_tagged_fields)[DISK_TAG].startswith(released)
-    assert read_disk_report(new).load_bytes == 7
-
-
-def test_failed_replicas_look_like_a_refusing_disk_only_to_an_earlier_controller():
+def test_disk_report_arrives_whole():
     replicas = frozenset({(bytes(16), 3)})
-    for report in (DiskReport(failed_replicas=replicas), DiskReport(refuses_writes=True, asks_to_stop=True)):
+    for report in (
+        DiskReport(300, True, 250, True, 7, failed_replicas=replicas),
+        DiskReport(refuses_writes=True, asks_to_stop=True),
+    ):
         request = BrokerHeartbeatRequest()
 
         write_disk_report(request, report)
 
         assert read_disk_report(request) == report
-        request.unknown_tagged_fields = [each for each in request.unknown_tagged_fields if each[0] == DISK_TAG]
-        assert read_disk_report(request) == DiskReport(refuses_writes=True)

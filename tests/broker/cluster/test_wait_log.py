@@ -100,7 +100,6 @@ def test_all_unreachable_controllers_are_named_in_one_log_line(caplog: pytest.Lo
             fetches=True,
             cluster_id=lambda: "",
             address=lambda: ("127.0.0.1", 9092),
-            open_legacy_port=unexpected,
             wall_ms=unexpected,
             on_clock=unexpected,
         )

@@ -9,11 +9,7 @@ from support.processes.images import after
 from millstream.broker.controller.acls import CHANGES_PER_REQUEST_MAX, decide_create_acls, decide_delete_acls, find_acls
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.metadata import (
-    ACLS_MIN_LEVEL,
     EMPTY_IMAGE,
-    METADATA_VERSION,
-    NETWORK_ACLS_MIN_LEVEL,
-    FeatureLevelRecord,
     MetadataImage,
     decode_snapshot,
     encode_snapshot,
@@ -21,15 +17,13 @@ from millstream.broker.metadata import (
 from millstream.broker.security import Acl, AclEffect, AclFilter, Operation, PatternType, Resource
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-NEW_CLUSTER = after(EMPTY_IMAGE, [FeatureLevelRecord(METADATA_VERSION, ACLS_MIN_LEVEL)])
-
 
 def acl(name: str, pattern: PatternType = PatternType.LITERAL, principal: str = "User:alice") -> Acl:
     return Acl(Resource.TOPIC, pattern, name, principal, "*", Operation.READ, AclEffect.ALLOW)
 
 
 def with_acls(*acls: Acl) -> MetadataImage:
-    return after(NEW_CLUSTER, decide_create_acls(NEW_CLUSTER, acls))
+    return after(EMPTY_IMAGE, decide_create_acls(EMPTY_IMAGE, acls))
 
 
 def test_entry_is_created_once() -> None:
@@ -48,28 +42,12 @@ def test_removed_entry_leaves_the_others() -> None:
 def test_change_of_too_many_entries_is_refused() -> None:
     many = [acl(str(number)) for number in range(CHANGES_PER_REQUEST_MAX + 1)]
     with pytest.raises(KafkaError) as refused:
-        decide_create_acls(NEW_CLUSTER, many)
+        decide_create_acls(EMPTY_IMAGE, many)
     assert refused.value.code is ErrorCode.POLICY_VIOLATION
-    image = after(with_acls(*many[1:]), decide_create_acls(NEW_CLUSTER, many[:1]))
+    image = after(with_acls(*many[1:]), decide_create_acls(EMPTY_IMAGE, many[:1]))
     with pytest.raises(KafkaError) as refused:
         decide_delete_acls(image, many)
     assert refused.value.code is ErrorCode.POLICY_VIOLATION
-
-
-def test_entries_need_a_level_at_which_all_nodes_can_read_them() -> None:
-    with pytest.raises(KafkaError, match=METADATA_VERSION) as refused:
-        decide_create_acls(EMPTY_IMAGE, [acl("a")])
-    assert refused.value.code is ErrorCode.UNSUPPORTED_VERSION
-
-
-def test_networks_need_a_level_at_which_no_node_ignores_them() -> None:
-    office = msgspec.structs.replace(acl("a"), host="10.0.0.0/8", effect=AclEffect.DENY)
-    with pytest.raises(KafkaError, match="features upgrade") as refused:
-        decide_create_acls(NEW_CLUSTER, [office])
-    assert refused.value.code is ErrorCode.UNSUPPORTED_VERSION
-
-    newest = after(NEW_CLUSTER, [FeatureLevelRecord(METADATA_VERSION, NETWORK_ACLS_MIN_LEVEL)])
-    assert [record.acl for record in decide_create_acls(newest, [office])] == [office]
 
 
 def test_snapshot_has_the_entries() -> None:

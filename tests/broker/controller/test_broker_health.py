@@ -160,11 +160,10 @@ def test_demoted_broker_returns_after_two_seconds_however_often_it_has_failed(co
     "end",
     [
         lambda it: it.report(2, has_handed_over=True),
-        lambda it: it.report(2, has_handed_over=None),
         lambda it: it.report(2, disk=DiskReport(delay_ms=4000, hangs=True)),
         lambda it: it.health.fenced(2),
     ],
-    ids=["confirmed", "earlier release", "hangs and sends nothing", "fenced"],
+    ids=["confirmed", "hangs and sends nothing", "fenced"],
 )
 def test_handover_needs_a_new_confirmation_of_a_leader_that_can_give_it(controller, end):
     controller.report(2, has_handed_over=True)

@@ -14,10 +14,8 @@ from millstream.broker.controller.broker_registry import (
     decide_unregistration,
 )
 from millstream.broker.metadata import (
-    METADATA_VERSION,
     NO_LEADER,
     BrokerChangeRecord,
-    FeatureLevelRecord,
     MetadataImage,
     MetadataRecord,
 )
@@ -105,12 +103,9 @@ def test_restarted_broker_leads_in_a_new_epoch_when_no_other_replica_exists() ->
     assert (now.leader, now.leader_epoch) == (1, 1)
 
 
-def test_machine_is_recorded_when_metadata_version_is_raised_after_the_registration() -> None:
-    """Otherwise, an upgraded cluster would place two replicas on one machine until each node restarts."""
-    image = after(cluster_of(2), [FeatureLevelRecord(METADATA_VERSION, 30)])
+def test_machine_is_recorded_when_the_registration_lacks_it() -> None:
+    image = cluster_of(2)
     reported = Heartbeat(2, epoch_of(2), image.metadata_offset, machine="server-7")
-    assert decide_heartbeat(image, reported, may_be_unclean=never).records == []
-    image = after(image, [FeatureLevelRecord(METADATA_VERSION, 31)])
     image = after(image, decide_heartbeat(image, reported, may_be_unclean=never).records)
     assert image.brokers[2].machine == "server-7"
     assert decide_heartbeat(image, reported, may_be_unclean=never).records == []

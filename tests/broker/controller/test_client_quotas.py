@@ -75,12 +75,6 @@ def test_invalid_change_does_not_affect_others(entity: Entity, key: str, value: 
     assert [record.entity for record in records] == [QuotaEntity("bob")]
 
 
-def test_quotas_need_a_newer_metadata_version() -> None:
-    _, (error,) = decide_quota_changes(EMPTY_IMAGE, [QuotaChange(ALICE, ((RATE, 1.0),))])
-    assert error is not None
-    assert error.code is ErrorCode.UNSUPPORTED_VERSION
-
-
 @pytest.mark.parametrize(
     ("wanted", "loose", "strict"),
     [

@@ -17,14 +17,12 @@ from millstream.broker.controller.broker_registry import (
 )
 from millstream.broker.controller.eligible_replicas import complete_records
 from millstream.broker.metadata import (
-    METADATA_VERSION,
     NO_LEADER,
     RESOURCE_BROKER,
     RESOURCE_TOPIC,
     SUPPORTED,
     BrokerChangeRecord,
     ConfigRecord,
-    FeatureLevelRecord,
     MetadataImage,
     MetadataRecord,
     PartitionChangeRecord,
@@ -45,13 +43,13 @@ def never(topic: str) -> bool:
     return False
 
 
-def cluster(isr: tuple[int, ...] = (1, 2, 3), *, level: int = 30) -> MetadataImage:
+def cluster(isr: tuple[int, ...] = (1, 2, 3)) -> MetadataImage:
     image = cluster_of(3, partitions=[((1, 2, 3), isr, 1)])
-    return after(image, [FeatureLevelRecord(METADATA_VERSION, level), *(minimum_of(each, 2) for each in image.brokers)])
+    return after(image, [minimum_of(each, 2) for each in image.brokers])
 
 
 def commit(image: MetadataImage, *records: MetadataRecord) -> MetadataImage:
-    return after(image, complete_records(image, records, {}))
+    return after(image, complete_records(image, records))
 
 
 def with_isr(image: MetadataImage, *isr: int) -> MetadataImage:
@@ -81,7 +79,7 @@ def test_replica_is_eligible_when_only_one_machine_is_left_in_sync() -> None:
 
 def test_replica_is_not_eligible_any_more_when_fewer_machines_lower_the_minimum() -> None:
     """All brokers turn out to run on one machine. The leader then commits records without the others."""
-    image = with_isr(cluster(level=31), 1)
+    image = with_isr(cluster(), 1)
     assert partition_of(image).eligible_replicas == (2, 3)
     for node_id in (1, 2, 3):
         image = commit(image, BrokerChangeRecord(node_id, epoch_of(node_id), machine="a"))
@@ -90,7 +88,7 @@ def test_replica_is_not_eligible_any_more_when_fewer_machines_lower_the_minimum(
 
 def test_replica_is_not_eligible_when_it_leaves_because_its_broker_restarts_on_the_machine_of_the_leader() -> None:
     """The setting `broker.machine` is new. The leader commits records alone from this moment on."""
-    image = commit(cluster((1, 2), level=31), PartitionChangeRecord(TOPIC_ID, 0, replicas=[1, 2]))
+    image = commit(cluster((1, 2)), PartitionChangeRecord(TOPIC_ID, 0, replicas=[1, 2]))
     image = commit(image, BrokerChangeRecord(1, epoch_of(1), machine="a"))
     restarted = Registration(2, b"another process.", {"PLAINTEXT": ("host-2", 9092)}, features=SUPPORTED, machine="a")
     records, _ = decide_registration(image, restarted, has_valid_session=False)
@@ -99,7 +97,7 @@ def test_replica_is_not_eligible_when_it_leaves_because_its_broker_restarts_on_t
 
 
 def test_replica_stays_eligible_when_a_machine_gets_a_name_and_the_minimum_does_not_change() -> None:
-    image = with_isr(cluster((1, 2), level=31), 1)
+    image = with_isr(cluster((1, 2)), 1)
     image = commit(image, BrokerChangeRecord(1, epoch_of(1), machine="a"))
     assert partition_of(image).eligible_replicas == (2,)
 
@@ -136,17 +134,9 @@ def test_no_replica_is_eligible_after_an_unclean_election() -> None:
     assert partition_of(image).unclean_leader_epoch == partition_of(image).leader_epoch
 
 
-@pytest.mark.parametrize("level", [29, 30])
-def test_eligible_replicas_are_only_stored_when_all_nodes_know_them(level: int) -> None:
-    assert partition_of(with_isr(cluster((1, 2), level=level), 1)).eligible_replicas == ((2,) if level == 30 else ())
-
-
-@pytest.mark.parametrize(("answer", "eligible"), [(None, ()), (1, ()), (2, (2,))])
-def test_minimum_of_an_older_leader_decides_whether_a_replica_is_eligible(answer, eligible):
+def test_no_replica_is_eligible_while_the_leader_has_not_published_its_minimum():
     image = after(cluster((1, 2)), [settings_record(1, None)])
-    older = {(1, epoch_of(1)): answer} if answer else {}
-    image = after(image, complete_records(image, [PartitionChangeRecord(TOPIC_ID, 0, isr=[1])], older))
-    assert partition_of(image).eligible_replicas == eligible
+    assert partition_of(with_isr(image, 1)).eligible_replicas == ()
 
 
 @pytest.mark.parametrize(("minimum", "eligible"), [(1, ()), (2, (2,))])

@@ -65,7 +65,6 @@ def test_replica_that_cannot_write_joins_only_where_it_is_needed(disks, proposed
         (WHOLE, {"logs": [(1, 0)], "minimum": 3}, True),
         (WHOLE, {"logs": [(1, 0), (2, 1)], "minimum": 1}, False),
         (WHOLE, {"logs": [(1, 0)], "silent": [3]}, False),
-        (((1,), (1,), 1), {"logs": [(1, 0)]}, False),
     ],
 )
 def test_broker_is_replaceable_only_if_no_partition_needs_it(second, state, is_replaceable):

@@ -14,7 +14,6 @@ from millstream.broker.metadata import (
     NEWEST_LEVEL,
     SHARE_VERSION,
     SUPPORTED,
-    SUPPORTED_WITHOUT_FEATURES,
     TRANSACTION_VERSION,
     FeatureLevelRecord,
     FeatureRange,
@@ -23,6 +22,8 @@ from millstream.broker.metadata import (
 )
 from millstream.broker.metadata.features import FIRST_LEVEL
 from millstream.protocol.errors import ErrorCode, KafkaError
+
+OLD = {"kraft.version": (1, 1), METADATA_VERSION: (FIRST_LEVEL, FIRST_LEVEL)}
 
 Others = Mapping[int, Mapping[str, FeatureRange] | None]
 UPGRADE, SAFE, UNSAFE = UpgradeType
@@ -53,7 +54,7 @@ def test_level_is_raised_when_all_nodes_support_it() -> None:
 
 
 def test_level_is_not_raised_when_one_node_does_not_support_it() -> None:
-    old = refusal(cluster_of(3), METADATA_VERSION, NEWEST_LEVEL, others={2: SUPPORTED, 3: SUPPORTED_WITHOUT_FEATURES})
+    old = refusal(cluster_of(3), METADATA_VERSION, NEWEST_LEVEL, others={2: SUPPORTED, 3: OLD})
     assert old.endswith(f"Node 3 only supports versions {FIRST_LEVEL}-{FIRST_LEVEL}")
     lacking = refusal(cluster_of(3), METADATA_VERSION, NEWEST_LEVEL, others={2: {"kraft.version": (1, 1)}})
     assert lacking.endswith("Node 2 does not support this feature.")
@@ -109,7 +110,7 @@ def test_share_version_with_dead_letters_is_not_lowered(how: int) -> None:
 
 
 def test_transaction_version_is_not_raised_when_one_node_does_not_support_it() -> None:
-    old = {2: SUPPORTED, 3: SUPPORTED_WITHOUT_FEATURES}
+    old = {2: SUPPORTED, 3: OLD}
     assert "Node 3 does not support this feature" in refusal(cluster_of(3), TRANSACTION_VERSION, 2, others=old)
 
 
@@ -124,7 +125,7 @@ def test_no_update_is_applied_when_one_of_them_is_invalid() -> None:
 
 
 def test_registration_is_refused_when_the_broker_does_not_support_a_finalized_level() -> None:
-    old = Registration(2, b"n" * 16, {"PLAINTEXT": ("h", 9092)})
+    old = Registration(2, b"n" * 16, {"PLAINTEXT": ("h", 9092)}, features=OLD)
     with pytest.raises(
         KafkaError, match=f"does not support finalized version {NEWEST_LEVEL} of metadata.version"
     ) as no:

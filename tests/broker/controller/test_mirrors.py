@@ -249,11 +249,6 @@ def test_mirror_is_not_deleted_while_its_topics_are_read_only(cluster: Cluster) 
         cluster.decide(RemoveMirror("main"))
 
 
-def test_mirror_needs_the_newest_metadata_version() -> None:
-    with pytest.raises(KafkaError, match=r"metadata\.version 31"):
-        Cluster(level=30).decide(MIRROR)
-
-
 def test_copy_that_was_deleted_gets_another_id(cluster: Cluster) -> None:
     """A broker that was away could otherwise add its former records to the new copy."""
     cluster.replay(RemoveTopicRecord(SOURCE_ID))

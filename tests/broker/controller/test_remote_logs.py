@@ -11,7 +11,6 @@ from millstream.broker.metadata import (
     EMPTY_IMAGE,
     METADATA_VERSION,
     NEWEST_LEVEL,
-    TIERED_STORAGE_MIN_LEVEL,
     FeatureLevelRecord,
     MetadataDelta,
     MetadataImage,
@@ -197,11 +196,6 @@ def test_deleted_topic_is_forgotten_when_its_objects_are_gone() -> None:
     assert leader.image.remote_logs
     leader.asks(RemoteChange.FORGET_TOPIC)
     assert leader.image.remote_logs == {}
-
-
-def test_copies_need_a_metadata_version_that_has_them() -> None:
-    leader = Leader(applied(IMAGE, FeatureLevelRecord(METADATA_VERSION, TIERED_STORAGE_MIN_LEVEL - 1)))
-    assert refusal(leader, RemoteChange.START_COPY, new=segment(0, 10)) is ErrorCode.UNSUPPORTED_VERSION
 
 
 def test_snapshot_has_all_copies() -> None:

@@ -65,12 +65,6 @@ def test_invalid_change_of_one_user_does_not_affect_others(change: UserChange, c
     assert len(records) == 1
 
 
-def test_credentials_need_a_newer_metadata_version() -> None:
-    _, results = decide_scram_changes(EMPTY_IMAGE, [UserChange("a", upsertions=[upsertion("a")])])
-    assert results[0].error is not None
-    assert results[0].error.code is ErrorCode.UNSUPPORTED_VERSION
-
-
 def test_keys_are_not_in_the_representation_of_records() -> None:
     records, _ = decide_scram_changes(BEGIN, [UserChange("a", upsertions=[upsertion("a")])])
     assert "key" not in repr(records)

@@ -6,15 +6,14 @@ import pytest
 from support.processes.images import TOPIC_ID, after, cluster_of
 
 from millstream.broker.controller.used_epochs import SKIPPED_EPOCHS, decide_used_epochs
-from millstream.broker.metadata import METADATA_VERSION, FeatureLevelRecord, ReplicaReport, ReplicaState
+from millstream.broker.metadata import ReplicaReport, ReplicaState
 
 TOO_LOW = ReplicaReport(ReplicaState.EPOCH_TOO_LOW, leader_epoch=3, last_epoch=7)
 
 
-def leadership_after(node_id, report, level=35):
+def leadership_after(node_id, report):
     """Broker 1 leads in epoch 3, and the report arrives twice."""
     image = cluster_of(2, partitions=[((1, 2), (1, 2), 1)], leader_epoch=3)
-    image = after(image, [FeatureLevelRecord(METADATA_VERSION, level)])
     for _ in range(2):
         image = after(image, decide_used_epochs(image, node_id, {(TOPIC_ID, 0): report}))
     [partition] = image.topics_by_id[TOPIC_ID].partitions
@@ -23,10 +22,6 @@ def leadership_after(node_id, report, level=35):
 
 def test_leader_gets_an_epoch_above_the_used_one():
     assert leadership_after(1, TOO_LOW) == (1, 7 + SKIPPED_EPOCHS)
-
-
-def test_epoch_rises_by_one_when_the_metadata_version_cannot_skip_epochs():
-    assert leadership_after(1, TOO_LOW, level=30) == (1, 4)
 
 
 @pytest.mark.parametrize(

@@ -50,12 +50,6 @@ def test_process_on_the_same_machine_does_not_confirm_the_clock():
     assert (node.named(), node.clock.expiry_ms()) == ([1], NOTHING_EXPIRES_MS)
 
 
-def test_data_expires_among_nodes_that_do_not_report_their_clocks():
-    node = Node({2: None, 3: None})
-    node.read({2: -1, 3: -1})
-    assert (node.named(), node.clock.expiry_ms()) == ([], NOW_MS)
-
-
 def test_slow_answers_and_old_readings_do_not_count():
     node = Node({2: None})
     node.read({2: NOW_MS})

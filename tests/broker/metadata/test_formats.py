@@ -1,8 +1,9 @@
-"""Record formats during a cluster upgrade: nodes only write what every node can read."""
+"""Formats of metadata records, and the levels that a node supports."""
 
 from __future__ import annotations
 
-import dataclasses
+import typing
+import zlib
 
 import msgspec
 import pytest
@@ -15,60 +16,18 @@ from millstream.broker.metadata import (
     BrokerEndpoint,
     BrokerRegistrationRecord,
     FeatureLevelRecord,
-    MemberRecord,
     MetadataRecord,
-    PartitionChangeRecord,
     PartitionRecord,
-    RemoveTopicRecord,
-    TopicRecord,
     UnknownMetadata,
-    allowed_formats,
     decode_records,
-    encode_records,
     finalized,
-    omit_newer_fields,
     require_supported,
 )
-from millstream.broker.metadata.features import FIRST_LEVEL, LEVELS
-from millstream.broker.metadata.formats import SINCE
+from millstream.broker.metadata.features import FIRST_LEVEL
 from millstream.broker.metadata.records import FORMAT_VERSION
 
 ID = b"i" * 16
 REGISTRATION = BrokerRegistrationRecord(1, 7, ID, [BrokerEndpoint("PLAINTEXT", "h", 9092)], features={"f": (1, 2)})
-
-
-def format_of(*records: MetadataRecord) -> int:
-    version: int = msgspec.msgpack.decode(encode_records(records))[0]
-    return version
-
-
-def test_entry_has_the_oldest_format_that_can_represent_it() -> None:
-    assert format_of(TopicRecord("a", ID), PartitionRecord(ID, 0, [1], [1], 1)) == 1
-    assert format_of(PartitionChangeRecord(ID, 0, isr=[1])) == 1
-    assert format_of(FeatureLevelRecord(METADATA_VERSION, NEWEST_LEVEL)) == 1
-    assert format_of(MemberRecord(1, "h", 1)) == 2
-    assert format_of(PartitionChangeRecord(ID, 0, adding_replicas=[])) == 1
-    assert format_of(TopicRecord("a", ID), PartitionRecord(ID, 0, [1, 2], [1], 1, adding_replicas=[2])) == 2
-    assert format_of(msgspec.structs.replace(REGISTRATION, features={})) == 1
-    assert format_of(REGISTRATION, MemberRecord(1, "h", 1)) == 3
-
-
-def test_newer_fields_are_omitted_when_the_cluster_has_an_older_format() -> None:
-    change = PartitionChangeRecord(ID, 0, adding_replicas=[2])
-    removal = RemoveTopicRecord(ID)
-    assert omit_newer_fields([REGISTRATION, change, removal], 2) == [
-        msgspec.structs.replace(REGISTRATION, features={}),
-        change,
-        removal,
-    ]
-    assert omit_newer_fields([REGISTRATION], 3) == [REGISTRATION]
-
-
-def test_machine_of_a_broker_is_written_from_level_31_on() -> None:
-    registration = msgspec.structs.replace(REGISTRATION, machine="rack-3-server-1")
-    assert list(omit_newer_fields([registration], LEVELS[30].record_format)) == [REGISTRATION]
-    assert list(omit_newer_fields([registration], LEVELS[31].record_format)) == [registration]
-    assert decode_records(encode_records([registration])) == [registration]
 
 
 def test_entry_that_level_30_wrote_is_read_without_a_machine() -> None:
@@ -80,28 +39,17 @@ def test_entry_that_level_30_wrote_is_read_without_a_machine() -> None:
     )
     registration = msgspec.structs.replace(REGISTRATION, rack="r", directory_id=b"d" * 16)
     assert decode_records(written) == [registration, PartitionRecord(ID, 0, [1, 2], [1], 1, eligible_replicas=[2])]
-    assert encode_records(decode_records(written)) == written
 
 
-def test_newer_kind_of_record_is_refused_when_the_cluster_has_an_older_format() -> None:
-    with pytest.raises(AssertionError, match="MemberRecord"):
-        omit_newer_fields([MemberRecord(1, "h", 1)], 1)
-
-
-def test_table_of_newer_fields_matches_the_records_and_levels() -> None:
-    for kind, fields in SINCE.items():
-        assert fields.keys() - {""} <= {field.name for field in msgspec.structs.fields(kind)}
-        assert all(1 < since <= FORMAT_VERSION for since in fields.values())
-    assert max(since for fields in SINCE.values() for since in fields.values()) == FORMAT_VERSION
-    assert LEVELS[NEWEST_LEVEL].record_format == FORMAT_VERSION
+def test_new_kind_of_record_or_field_comes_with_a_new_format_and_level():
+    """The previous release stops at a field that it does not know, so nodes may write one only from a new level on."""
+    fields = sorted((kind.__name__, kind.__struct_fields__) for kind in typing.get_args(MetadataRecord))
+    assert (zlib.crc32(repr(fields).encode()), FORMAT_VERSION, NEWEST_LEVEL) == (1468592871, 8, 35)
 
 
 def test_cluster_is_at_the_first_level_when_none_was_finalized() -> None:
     unused = {"transaction.version": 0, "group.version": 0, "share.version": 0, "streams.version": 0}
     assert finalized(EMPTY_IMAGE) == {METADATA_VERSION: FIRST_LEVEL, "kraft.version": 1, **unused}
-    assert allowed_formats(EMPTY_IMAGE).record_format == 2
-    newest = dataclasses.replace(EMPTY_IMAGE, features={METADATA_VERSION: NEWEST_LEVEL})
-    assert allowed_formats(newest).record_format == FORMAT_VERSION
 
 
 @pytest.mark.parametrize(("name", "level"), [(METADATA_VERSION, NEWEST_LEVEL + 1), ("teleport.version", 1)])

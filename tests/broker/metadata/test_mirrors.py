@@ -25,7 +25,6 @@ from millstream.broker.metadata import (
     decode_records,
     decode_snapshot,
     encode_snapshot,
-    omit_newer_fields,
 )
 from millstream.broker.metadata.mirrors import MirrorEvent, MirrorEventKind, MirrorPartition, MirrorState
 
@@ -116,11 +115,6 @@ def test_leader_epoch_rises_to_that_of_the_source() -> None:
 def test_settings_of_a_mirror_are_not_in_its_repr() -> None:
     image = replayed(MIRROR)
     assert "secret" not in f"{MIRROR}{image}"
-
-
-def test_mirror_is_refused_when_the_cluster_has_an_older_format() -> None:
-    with pytest.raises(AssertionError, match="MirrorRecord"):
-        omit_newer_fields([MIRROR], 7)
 
 
 def test_metadata_that_level_30_has_written_can_be_read() -> None:

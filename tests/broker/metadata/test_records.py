@@ -21,11 +21,11 @@ from millstream.broker.metadata.image import EMPTY_IMAGE
 from millstream.broker.metadata.records import FORMAT_VERSION
 
 
-def test_bytes_of_an_entry_are_those_of_format_1() -> None:
-    """Logs of earlier versions have these bytes. A change needs a new format version."""
+def test_bytes_of_an_entry_are_those_of_format_8() -> None:
+    """Stored logs have these bytes. A change needs a new format version."""
     entry = encode_records([TopicRecord("a", b"i" * 16), PartitionRecord(b"i" * 16, 0, [1, 2], [1], 1)])
     assert msgspec.msgpack.decode(entry) == [
-        1,
+        8,
         [
             {"kind": "topic", "name": "a", "topic_id": b"i" * 16},
             {

@@ -10,12 +10,15 @@ import struct
 import pytest
 from simulation import SimulatedCrash, SimulatedFilesystem
 from support.exhaustive import mostly_exhaustive
+from support.processes.images import after
 from support.processes.metadata_node import DATA_DIRECTORY, CountingUuids, MetadataNode, slices_of
 
 from millstream.broker.controller import NewTopic
 from millstream.broker.metadata import (
+    EMPTY_IMAGE,
     METADATA_VERSION,
     NEWEST_LEVEL,
+    ClusterIdRecord,
     ConfigRecord,
     FeatureLevelRecord,
     MetadataImage,
@@ -23,10 +26,10 @@ from millstream.broker.metadata import (
     RemoveTopicRecord,
     UnknownMetadata,
 )
-from millstream.broker.metadata.features import FIRST_LEVEL
 from millstream.broker.metadata.records import RESOURCE_GROUP
 from millstream.broker.metadata_log import QuorumSettings, RaftQuorum, log_storage
 from millstream.broker.metadata_log.raft_quorum import ENTRY_BYTES_MAX
+from millstream.broker.metadata_log.snapshot_file import SnapshotFile, snapshot_of
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.raft import Configuration, EntryKind
 from millstream.wal import CorruptionError, Journal, StorageError, make_directory_durably, read_checked, write_checked
@@ -266,18 +269,16 @@ def test_acknowledged_topics_survive_a_crash_at_any_operation(seed: int) -> None
         history.check(node.image)
 
 
-@pytest.mark.parametrize(
-    ("level", "begins_with"), [(FIRST_LEVEL, b"\0\0"), (30, b"MSMS\0\1"), (NEWEST_LEVEL, b"MSMS\0\2")]
-)
-def test_snapshot_file_has_a_version_when_metadata_version_allows_it(level: int, begins_with: bytes) -> None:
-    with MetadataNode(snapshot_interval_bytes=2000) as node:
-        node.propose(FeatureLevelRecord(METADATA_VERSION, level))
-        fill(node, 30)
-        content = read_checked(node.filesystem, f"{METADATA}/snapshot")
-        assert content is not None and content.startswith(begins_with)
-        before = facts(node.image)
-        node.restart()
-        assert (facts(node.image), node.image.features) == (before, {METADATA_VERSION: level})
+@pytest.mark.parametrize("header", [b"", b"MSMS\0\1", b"MSMS\0\2"])
+def test_snapshot_file_of_each_version_is_read(header):
+    filesystem, image = SimulatedFilesystem(), after(EMPTY_IMAGE, [ClusterIdRecord("cluster")])
+    snapshot = snapshot_of(image, index=5, term=1, configuration=Configuration.of(1))
+    make_directory_durably(filesystem, METADATA)
+    file = SnapshotFile(filesystem, METADATA)
+    file.write(snapshot)
+    write_checked(filesystem, file.path, header + read_checked(filesystem, file.path).removeprefix(b"MSMS\0\2"))
+
+    assert file.read() == snapshot
 
 
 def test_start_is_refused_when_the_snapshot_file_has_a_newer_version() -> None:

@@ -9,6 +9,7 @@ from simulation.workloads.tiered_topics import TIERED_SETTINGS
 from support.log.batches import batch
 from support.scripted.peers import copied
 
+from millstream.broker.controller.remedies import INCOMPLETE_LEADER_WAIT_MS_MAX
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages import offset_for_leader_epoch as epochs
 from millstream.protocol.messages.internal import CheckLogRequest, ReadReplicaRequest, ReadReplicaResponse
@@ -278,7 +279,7 @@ def test_follower_replaces_a_leader_that_lacks_a_committed_record(orders):
     orders.change(leader=3)
 
     orders.leader.respond(diverges_at=(0, 0))
-    orders.node.run(0.5)
+    orders.node.run(0.5 + INCOMPLETE_LEADER_WAIT_MS_MAX / 1000)
 
     assert (orders.stored(), orders.assigned.leader) == ([b"a", b"b"], 1)
 

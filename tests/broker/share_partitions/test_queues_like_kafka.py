@@ -18,7 +18,7 @@ from support.toolchains.plain_kafka import PlainKafka
 from support.waiting import pause, wait_until
 
 from millstream.broker.metadata import SHARE_VERSION, FeatureLevelRecord
-from millstream.broker.metadata.records import FORMAT_VERSION, encode_entry
+from millstream.broker.metadata.records import encode_records
 from millstream.broker.metadata_log.log_storage import _ENTRY, ENTRY
 from millstream.broker.share_coordinator.state_batches import RecordState
 from millstream.broker.tools.cli.app import run
@@ -335,7 +335,7 @@ def store_share_version_1(data: Path) -> None:
     journal = Journal.open(OsFilesystem(), str(data / "metadata"))
     last = [entry for entry in journal.replay() if entry.kind == ENTRY][-1]
     term, index, _ = _ENTRY.unpack_from(last.payload)
-    content = encode_entry([FeatureLevelRecord(SHARE_VERSION, 1)], FORMAT_VERSION)
+    content = encode_records([FeatureLevelRecord(SHARE_VERSION, 1)])
     journal.enqueue(ENTRY, [_ENTRY.pack(term, index + 1, EntryKind.NORMAL), content])
     journal.commit()
     journal.close()

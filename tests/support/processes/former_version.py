@@ -22,10 +22,6 @@ import pytest
 from millstream import __version__
 
 PROJECT = Path(__file__).resolve().parents[3]
-# Release 0.5.0, the last whose controllers connect to brokers.
-WITH_METADATA_PORT = "71a15fa6"
-# The last release whose nodes do not publish their settings.
-WITHOUT_PUBLISHED_SETTINGS = "02d85dc1"
 # Release 0.7.0, the last whose remote segments have no owner.
 WITHOUT_OBJECT_OWNERS = "4dcd82d4"
 # Release 0.10.0, the last without the file `object-lineage`.

@@ -45,9 +45,9 @@ class ScriptedPartition:
 
     # --- replicas ---
 
-    def follower(self, node_id, offset=0, *, allows_packed=False, **fields):
+    def follower(self, node_id, offset=0, **fields):
         """A broker that has begun to fetch at `offset`."""
-        follower = Follower(self, node_id, allows_packed)
+        follower = Follower(self, node_id)
         follower.fetch(offset, **fields)
         return follower
 

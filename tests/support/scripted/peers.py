@@ -31,8 +31,7 @@ class Follower:
 
     `high_watermarks` has those that came packed."""
 
-    def __init__(self, partition, node_id, allows_packed):
-        self._allows_packed = allows_packed
+    def __init__(self, partition, node_id):
         self.high_watermarks = []
         self._partition = partition
         self._node = partition.node
@@ -83,8 +82,6 @@ class Follower:
             **fields,
         )
         replica_window.add_to_request(request, self._leader_s, acknowledgements)
-        if self._allows_packed and not self.session_epoch:
-            replica_window.offer(request)
         self.session_epoch += 1
         self._client.send(request, FETCH_VERSION, self._receive)
         self._node.run()

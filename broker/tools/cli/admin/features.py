@@ -12,7 +12,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, check
 from millstream.broker.client.releases import features_of, known_releases
 from millstream.broker.health.upgrade import nodes_behind, nodes_of_older_releases, run_older_release
-from millstream.broker.metadata import KRAFT_VERSION, METADATA_VERSION, NEWEST_LEVEL
+from millstream.broker.metadata import METADATA_VERSION, NEWEST_LEVEL
 from millstream.broker.tools.cli.options import Json, parse_settings
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import say, show_json, show_rows
@@ -74,7 +74,7 @@ def upgrade(
     \b
     Examples:
       millstream features upgrade
-      millstream features upgrade metadata.version=29 --execute
+      millstream features upgrade transaction.version=2 --execute
     """
     wanted, responses = _parse(levels or ()), _ask_brokers(client)
     found = _features(responses)
@@ -106,7 +106,7 @@ def downgrade(
 def _parse(levels: Sequence[str]) -> dict[str, int]:
     parsed = parse_settings(levels, option="FEATURE=LEVEL")
     if not all(level.isdecimal() for level in parsed.values()):
-        raise typer.BadParameter("levels are numbers, such as metadata.version=29")
+        raise typer.BadParameter("levels are numbers, such as transaction.version=2")
     return {name: int(level) for name, level in parsed.items()}
 
 
@@ -122,8 +122,7 @@ def _older_nodes(client: Client, responses: Mapping[int, ApiVersionsResponse]) -
     }
     brokers = client.retry(lambda: client.metadata([])).brokers
     older = set(nodes_of_older_releases(known_releases(client.bootstrap, brokers)))
-    # Only nodes that can vote list kraft.version, whatever their release is.
-    for name in {name for levels in newest.values() for name in levels} - {KRAFT_VERSION}:
+    for name in {name for levels in newest.values() for name in levels}:
         older.update(nodes_behind({node_id: levels.get(name, 0) for node_id, levels in newest.items()}))
     return run_older_release(sorted(older)) if older else ""
 

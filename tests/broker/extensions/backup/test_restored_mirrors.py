@@ -7,9 +7,6 @@ import pytest
 from millstream.broker.extensions.backup.restoring import with_replicas_on
 from millstream.broker.metadata import (
     EMPTY_IMAGE,
-    METADATA_VERSION,
-    MIRRORS_MIN_LEVEL,
-    FeatureLevelRecord,
     MetadataDelta,
     MirrorRecord,
     MirrorState,
@@ -30,7 +27,6 @@ def test_restored_cluster_sends_nothing_and_follows_no_source(state: MirrorState
     delta = MetadataDelta(EMPTY_IMAGE)
     delta.replay_all(
         [
-            FeatureLevelRecord(METADATA_VERSION, MIRRORS_MIN_LEVEL),
             TopicRecord("orders", ID),
             PartitionRecord(ID, 0, [1], [1], 1, 0),
             MirrorRecord("back", "", {"bootstrap.servers": "127.0.0.1:1", "mirror.direction": "out"}),
