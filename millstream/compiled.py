@@ -22,6 +22,7 @@ from importlib.util import module_from_spec, source_hash, spec_from_file_locatio
 # Those that take longest to compile come first, so that all cores finish together.
 MODULES = (
     "millstream.protocol.records.walk",
+    "millstream.protocol.records.key_table",
     "millstream.broker.network.connection",
     "millstream.broker.handlers.produce.fast_path",
     "millstream.broker.handlers.produce.pending",
@@ -30,6 +31,7 @@ MODULES = (
     "millstream.protocol.records.decoding",
     "millstream.protocol.records.plain_batch",
     "millstream.protocol.records.filtering",
+    "millstream.broker.log.cleaning.compaction_rules",
     "millstream.broker.network.fast_routes",
     "millstream.broker.partition.offset_waiters",
     "millstream.broker.platform.write_loop",

@@ -133,8 +133,8 @@ class RetentionSettings:
     )
     log_cleaner_dedupe_buffer_size: int = long(
         134217728,
-        "The memory for the key map of one compaction pass. Keys that do not fit are compacted in the next pass. "
-        "A node in a control group with little memory uses less.",
+        "The most memory for the keys of one compaction pass, which needs 27 bytes for each. Keys that do not fit are "
+        "compacted in the next pass. A node in a control group with little memory uses less.",
         unit="bytes",
         minimum=1048576,
         update=_CLUSTER_WIDE,
@@ -162,7 +162,7 @@ class RetentionSettings:
     log_cleaner_max_compaction_lag_ms: int = long(
         LONG_MAX,
         "The age of an uncompacted record at which its log is compacted even if min.cleanable.dirty.ratio is not "
-        "reached.",
+        "reached, and no further record arrives. With this limit, expired tombstones also cause a compaction.",
         minimum=1,
         update=_CLUSTER_WIDE,
     )

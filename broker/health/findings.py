@@ -55,6 +55,7 @@ class Kind(StrEnum):
     DISK_HANGS = "disk_hangs"
     FILES_REMOVED = "files_removed"
     JOURNAL_NOT_TRIMMED = "journal_not_trimmed"
+    COMPACTION_BEHIND = "compaction_behind"
     DISK_SLOW = "disk_slow"
     NODE_DEMOTED = "node_demoted"
     REPLICAS_OFFLINE = "replicas_offline"

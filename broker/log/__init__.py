@@ -36,7 +36,9 @@ from millstream.broker.log.checkpoint.checkpoint_files import (
 )
 from millstream.broker.log.checkpoint.checkpointing import Checkpoint
 from millstream.broker.log.checkpoint.log_checkpoint import check_in_place
-from millstream.broker.log.cleaning.compaction_trigger import Cleanable
+from millstream.broker.log.cleaning.backlogs import Backlogs
+from millstream.broker.log.cleaning.compaction import Compaction
+from millstream.broker.log.cleaning.compaction_trigger import Cleanable, has_outgrown
 from millstream.broker.log.cleaning.diverged_records import save_records
 from millstream.broker.log.cleaning.former_directory import CopyComparison, record_files
 from millstream.broker.log.cleaning.log_cleaner import LogCleaner
@@ -127,9 +129,11 @@ __all__ = [
     "AppendOrigin",
     "AppendResult",
     "BackgroundDisk",
+    "Backlogs",
     "Checkpoint",
     "Cleanable",
     "ColdRead",
+    "Compaction",
     "CopyComparison",
     "Damage",
     "DamageFilling",
@@ -174,6 +178,7 @@ __all__ = [
     "find_partitions",
     "has_damaged_checkpoint_version",
     "has_damaged_metadata_version",
+    "has_outgrown",
     "is_damaged_at",
     "is_deleted_partition",
     "is_later_sequence",

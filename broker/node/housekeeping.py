@@ -15,15 +15,13 @@ from functools import partial
 
 from millstream.broker.cluster import Cause, StorageFailures
 from millstream.broker.config import BrokerConfig
-from millstream.broker.event_loop.background import BackgroundTasks, in_interruptible_worker, in_worker, run_with_worker
+from millstream.broker.event_loop.background import BackgroundTasks, in_interruptible_worker, in_worker
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.health.disk import DiskState
 from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.health.replicas import held_journal_findings
 from millstream.broker.log import (
     Checkpoint,
-    Cleanable,
-    LogCleaner,
     LogManager,
     PartitionLog,
     apply_retention,
@@ -31,9 +29,9 @@ from millstream.broker.log import (
     check_segment,
     read_retention_timestamps,
     remove_paths,
-    sync_damage_markers,
 )
-from millstream.broker.metadata import CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal
+from millstream.broker.metadata import is_internal
+from millstream.broker.node.compaction_turns import CompactionTurns
 from millstream.broker.node.late_transactions import LateTransactionWatch
 from millstream.broker.partition import Partition, PartitionTable
 from millstream.broker.platform.clock import ExpiryClock
@@ -60,8 +58,6 @@ DESCRIPTORS_CHECK_S = 1.0
 # How often the node checks for deleted files that are due for removal. It does not follow the broker's delay for
 # deleting files, because a topic can set a shorter `file.delete.delay.ms`.
 REMOVAL_CHECK_S = 1.0
-# The shortest pause between compaction runs, so that log.cleaner.backoff.ms=0 does not keep the event loop busy.
-COMPACTION_PERIOD_S_MIN = 0.1
 # How long a test that applies retention or compacts waits for other replicas. It may have paused one.
 FOLLOWERS_TIMEOUT_MS = 3_000
 # Logs checked for retention before the event loop serves requests again.
@@ -102,7 +98,18 @@ class Housekeeping:
         self._slices = slices
         self._changing_files = changing_files
         self._remote_end_offset = remote_end_offset
-        self._cleaner = LogCleaner(logs, memory_bytes=lambda: memory_share(config().log_cleaner_dedupe_buffer_size))
+        self.compactions = CompactionTurns(
+            config=config,
+            clock=clock,
+            partitions=partitions,
+            logs=logs,
+            slices=slices,
+            changing_files=changing_files,
+            memory_share=memory_share,
+            sync_now=self.sync_now,
+            on_ended=self._retain_postponed,
+        )
+        self._cleaner = self.compactions.cleaner
         self._descriptors = DescriptorWatch()
         self.late_transactions = LateTransactionWatch(config=config, clock=clock, partitions=partitions)
         self._checkpoint_due_ms = 0
@@ -111,12 +118,8 @@ class Housekeeping:
         self._retry_not_before_ms = 0
         # Checkpoints must not overlap: each takes over the work that the previous one has not finished.
         self._checkpoint_lock = asyncio.Lock()
-        # The log cleaner runs one compaction at a time.
-        self._compaction_lock = asyncio.Lock()
-        # The log that is being compacted. If retention skipped that log meanwhile, `_postponed_retention` is its
-        # partition, and retention is applied after the compaction.
-        self._compacting: PartitionLog | None = None
-        self._postponed_retention: Partition | None = None
+        # The partitions that retention has skipped during their compaction. It is applied after that.
+        self._postponed_retention: dict[PartitionLog, Partition] = {}
         # `retention.ms` of the partitions that this node leads without one of their followers, as of the last check.
         self._lacking_retention_ms: dict[Partition, int] = {}
 
@@ -126,7 +129,7 @@ class Housekeeping:
         background.every(CHECKPOINT_CHECK_S, "journal", self._maintain_journal)
         background.every(config.log_retention_check_interval_ms / 1000, "retention", self.apply_retention)
         if config.log_cleaner_enable:
-            background.every(self._compaction_period_s, "compaction", self._compact)
+            background.every(self.compactions.period_s, "compaction", self.compactions.run)
         background.every(self.late_transactions.period_s, "late transactions", self.late_transactions.check)
         background.every(OFFLINE_RETRY_S, "offline partitions", self._open_offline)
         background.every(DESCRIPTORS_CHECK_S, "descriptors", self._check_descriptors)
@@ -338,10 +341,10 @@ class Housekeeping:
         log = partition.log
         if not log.is_open:
             return False  # the log was deleted in the meantime, and its directory may belong to another log now
-        if log is self._compacting:
+        if log in self._cleaner.running:
             # Postpone retention until the running compaction ends. Deleting segments would restart the compaction, and
             # a long one would never finish.
-            self._postponed_retention = partition
+            self._postponed_retention[log] = partition
             return False
         if log.segments.is_swapping:
             return False  # a repair is replacing segments
@@ -363,29 +366,17 @@ class Housekeeping:
 
     # --- compaction --------------------------------------------------------------------------------------------
 
-    def _compaction_period_s(self) -> float:
-        return max(self._config().log_cleaner_backoff_ms / 1000, COMPACTION_PERIOD_S_MIN)
-
-    async def _compact(self) -> None:
-        """Compact all logs that are due, the dirtiest first."""
-        async with self._compaction_lock:
-            self._cleaner.roll_outgrown((CONSUMER_OFFSETS, TRANSACTION_STATE))
-            await self._slices.run(self._cleaner.read_timestamps(self._clock.earliest_ms(), self._high_watermark_of))
-            # Only synced segments can be compacted.
-            await self.sync_now(
-                self._cleaner.waiting_for_checkpoint(self._clock.earliest_ms(), self._high_watermark_of)
-            )
-            for work in self._cleaner.due_work(self._clock.earliest_ms, self._high_watermark_of):
-                with self._changing_files() as is_allowed:
-                    if not is_allowed or not await self._compact_one(work):
-                        return
+    async def _retain_postponed(self, log: PartitionLog) -> None:
+        partition = self._postponed_retention.pop(log, None)
+        if partition is not None and await self._retain(partition):
+            await self._free_space([log])
 
     async def compact_when_committed(self) -> str:
         """Compact the present records of all topics, for a test. Returns why a partition is not compacted, or "".
 
         Compaction stops at the last stable offset, and a follower learns that offset only after the producer has got
         its acknowledgement. So this first waits for that offset, for up to `FOLLOWERS_TIMEOUT_MS`."""
-        async with self._compaction_lock:
+        async with self.compactions.lock:
             self._roll_compacted()  # now, so that later records cannot hold the present ones back
         of_users = [each for each in self._partitions if each.log.config.compact and not is_internal(each.log.topic)]
         ends = {each: each.log.log_end_offset for each in of_users}
@@ -408,7 +399,7 @@ class Housekeeping:
             return "not all in-sync replicas have its records: resume or start their nodes"
         if partition.last_stable_offset < end_offset:
             return "it has an open transaction: commit or abort that first"
-        work = next(self._cleaner.candidates(self._clock.earliest_ms(), self._high_watermark_of, [partition.log]), None)
+        work = next(iter(self.compactions.candidates([partition.log])), None)
         if work is None or (work.dirty_bytes and work.first_dirty_offset < end_offset):
             return "its compaction has failed or was interrupted: see the node's log"
         return ""
@@ -420,58 +411,15 @@ class Housekeeping:
 
     async def compact_everything(self) -> None:
         """Compact all logs with `cleanup.policy=compact` up to their high watermark, whether they are due or not."""
-        async with self._compaction_lock:
+        async with self.compactions.lock:
             self._roll_compacted()
             async with self._checkpoint_lock:
                 await self._checkpoint()
-            works = [work for work in self._candidates() if work.dirty_bytes]
+            turns = self.compactions
+            works = [work for work in turns.candidates() if work.dirty_bytes]
             while works:
-                compacted = [work.log for work in works if await self._compact_one(work)]
-                works = [w for w in self._candidates() if w.is_unfinished and w.is_due and w.log in compacted]
-
-    def _candidates(self) -> list[Cleanable]:
-        return list(self._cleaner.candidates(self._clock.earliest_ms(), self._high_watermark_of))
-
-    async def _compact_one(self, work: Cleanable) -> bool:
-        """Compact one log. Returns False if the next compaction should wait for the back-off."""
-        if work.log is self._cleaner.repairing:
-            return True
-        self._compacting = work.log
-        try:
-            may_continue = await self._run_compaction(work)
-        finally:
-            self._compacting = None
-        partition, self._postponed_retention = self._postponed_retention, None
-        if partition is not None and await self._retain(partition):
-            await self._free_space([partition.log])
-        return may_continue
-
-    async def _run_compaction(self, work: Cleanable) -> bool:
-        try:
-            is_replicated = self._partitions.is_fully_replicated(work.log)
-            compaction = self._cleaner.begin(
-                work,
-                self._clock.now_ms(),
-                expiry_ms=self._clock.expiry_ms(),
-                is_replicated=is_replicated,
-                dated=self._clock.dated_by_node,
-            )
-            await in_interruptible_worker(compaction.run)
-        except StorageError as error:
-            self._cleaner.failed(work.log, error, self._clock.earliest_ms())
-            if work.log.segments.damaged:
-                await in_worker(sync_damage_markers, work.log)
-            return True
-        if not await run_with_worker(self._cleaner.swap(compaction)):
-            # The log changed during the compaction. Try again after the back-off, not in an endless loop.
-            return False
-        result = compaction.result
-        logger.info("compacted %s from %d to %d bytes", work.log, result.bytes_before, result.bytes_after)
-        return True
-
-    def _high_watermark_of(self, log: PartitionLog) -> int:
-        partition = self._partitions.find_by_id(log.topic_id, log.partition)
-        return partition.high_watermark if partition is not None else 0
+                compacted = [work.log for work in works if await turns.compact(work)]
+                works = [work for work in turns.candidates(compacted) if work.is_unfinished and work.is_due]
 
     # --- repairs: see `SegmentUpkeep` --------------------------------------------------------------------------
 
@@ -485,8 +433,8 @@ class Housekeeping:
             self._cleaner.repairing = None
 
     async def prepare_replacement(self, log: PartitionLog) -> None:
-        if log is self._compacting:
-            async with self._compaction_lock:
+        if log in self._cleaner.running:
+            async with self.compactions.lock:
                 # The lock is taken only to wait for the running compaction. No further compaction of this log begins,
                 # because the caller has marked the log with the context manager `repairing`.
                 pass

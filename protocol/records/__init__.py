@@ -50,7 +50,7 @@ from millstream.protocol.records.batch import (
     stamp_prefix,
     verify_crc,
 )
-from millstream.protocol.records.build import build_batch, encode_keyed_record, filter_batch
+from millstream.protocol.records.build import build_batch, encode_keyed_record
 from millstream.protocol.records.compression import Compression, compress, decompress
 from millstream.protocol.records.control import (
     ControlType,
@@ -61,7 +61,8 @@ from millstream.protocol.records.control import (
 )
 from millstream.protocol.records.conversion import convert_down, convert_up
 from millstream.protocol.records.decoding import read_outlines, read_record_block, read_records
-from millstream.protocol.records.filtering import keep_latest, map_keys, mapped_offset
+from millstream.protocol.records.filtering import BatchCursor
+from millstream.protocol.records.key_table import SECRET_BYTES, KeyTable
 from millstream.protocol.records.legacy import MessageSet, is_legacy, read_message_set, write_message_set
 from millstream.protocol.records.limits import CHOSEN_PRODUCER_ID_MIN, HEADERS_MAX, MESSAGES_MAX, BatchTooLarge
 from millstream.protocol.records.plain_batch import (
@@ -87,7 +88,9 @@ __all__ = [
     "PLAIN_BATCH_BYTES_MAX",
     "PLAIN_BATCH_BYTES_MIN",
     "RECORD_BATCH_HEADER_SIZE",
+    "SECRET_BYTES",
     "TRANSACTIONAL_BIT",
+    "BatchCursor",
     "BatchHeader",
     "BatchTooLarge",
     "Buffer",
@@ -97,6 +100,7 @@ __all__ = [
     "EndTransactionMarker",
     "Header",
     "HeaderFields",
+    "KeyTable",
     "MessageSet",
     "Outline",
     "Record",
@@ -110,13 +114,9 @@ __all__ = [
     "empty_batch",
     "encode_keyed_record",
     "end_transaction_marker",
-    "filter_batch",
     "is_legacy",
     "iterate_batches",
     "iterate_checked_batches",
-    "keep_latest",
-    "map_keys",
-    "mapped_offset",
     "null_key_indexes",
     "pack_unchecked",
     "peek_batch_header",

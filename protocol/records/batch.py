@@ -216,7 +216,7 @@ def empty_batch(header: BatchHeader) -> bytes:
     return assemble(header._replace(attributes=attributes, record_count=0), b"")
 
 
-def assemble(header: BatchHeader, block: Buffer) -> bytes:
+def assemble(header: HeaderFields, block: Buffer) -> bytes:
     """The bytes of a batch. The batch length and checksum are computed; those in `header` are ignored."""
     checked = _CHECKED.pack(*header[5:])
     crc = crc32c(block, crc32c(checked))

@@ -6,7 +6,6 @@ from collections.abc import Iterable
 from functools import lru_cache
 
 from millstream.protocol.records.batch import (
-    COMPRESSION_MASK,
     CONTROL_BIT,
     DELETE_HORIZON_BIT,
     LOG_APPEND_TIME_BIT,
@@ -15,8 +14,7 @@ from millstream.protocol.records.batch import (
     assemble,
 )
 from millstream.protocol.records.compression import Compression, compress
-from millstream.protocol.records.filtering import join_records
-from millstream.protocol.records.record import Outline, Record, encode_headers
+from millstream.protocol.records.record import Record, encode_headers
 from millstream.protocol.records.varint import NULL_LENGTH, VARINTS, VARINTS_KNOWN, encode_varint
 
 _varint = lru_cache(VARINTS_KNOWN)(encode_varint)
@@ -81,23 +79,6 @@ def build_batch(
         len(rows),
     )
     return assemble(header, block)
-
-
-def filter_batch(header: BatchHeader, block: bytes, kept: list[Outline], delete_horizon_ms: int | None) -> bytes:
-    """The batch with only some of its records (at least one), for compaction. Its offsets do not change.
-
-    `block` has the batch's decompressed records. `kept` selects some of them, as `read_outlines` returned them.
-    """
-    attributes = header.attributes & (COMPRESSION_MASK | LOG_APPEND_TIME_BIT | TRANSACTIONAL_BIT | CONTROL_BIT)
-    base_timestamp = kept[0][1]
-    if delete_horizon_ms is not None:
-        attributes |= DELETE_HORIZON_BIT
-        base_timestamp = delete_horizon_ms
-    records, max_timestamp = join_records(block, kept, base_timestamp)
-    filtered = header._replace(
-        attributes=attributes, base_timestamp=base_timestamp, max_timestamp=max_timestamp, record_count=len(kept)
-    )
-    return assemble(filtered, compress(header.compression, records))
 
 
 def encode_records(records: list[Record], base_offset: int, base_timestamp: int) -> bytes:

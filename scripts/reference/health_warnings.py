@@ -90,6 +90,12 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "Fix the cause, which is in the node's log. Either the node cannot write its partitions' files (a checkpoint "
         "fails), or a replica is offline or has failed.",
     ),
+    Kind.COMPACTION_BEHIND: (
+        "Compacted logs grow. Their compaction has failed, or they have been due for 20 times "
+        "`log.cleaner.backoff.ms` (5 minutes) and have more uncompacted records than before.",
+        "After a failure, see the node's log. Otherwise raise `log.cleaner.dedupe.buffer.size` to 27 bytes for each "
+        "key of the largest partition, produce less, or move partitions to other nodes.",
+    ),
     Kind.DISK_SLOW: (
         "Every fsync on the node is slow. If other brokers have far faster disks, they take over the node's "
         "partitions.",

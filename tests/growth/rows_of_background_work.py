@@ -58,7 +58,7 @@ def upload_next(event, producers, size, meter):
 
 
 def compact(long):
-    long.cluster.housekeep(long.leader, lambda housekeeping: housekeeping._compact())
+    long.cluster.housekeep(long.leader, lambda housekeeping: housekeeping.compactions.run())
 
 
 def compact_all(producers, size, meter):

@@ -146,7 +146,7 @@ def compaction(size, meter):
         for partition in broker.table:
             partition.log.roll()
         with cluster.counting(meter):
-            cluster.housekeep(broker, lambda housekeeping: housekeeping._compact())
+            cluster.housekeep(broker, lambda housekeeping: housekeeping.compactions.run())
         assert {partition.log.compaction_count for partition in broker.table} == {1}
 
 

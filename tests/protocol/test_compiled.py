@@ -107,16 +107,22 @@ def test_every_file_with_types_belongs_to_a_compiled_module():
     assert {".".join(("millstream", *path.with_suffix("").parts)) for path in found} == set(compiled.MODULES)
 
 
-@pytest.mark.parametrize("parser", ["walk", "outlines"])
+@pytest.mark.parametrize("parser", ["walk", "outlines", "keys"])
 def test_other_threads_run_while_a_long_batch_is_read(parser):
     """The interpreter passes its lock on only in Python code."""
-    batch = build_batch([Record(offset, 0, None, bytes(100_000)) for offset in range(30)])
+    count, size_bytes = (3000, 1) if parser == "keys" else (30, 100_000)
+    batch = build_batch([Record(offset, 0, b"key", bytes(size_bytes)) for offset in range(count)])
     header, block, calls = read_batch_header(batch), batch[61:], []
 
     def read():
         sys.setprofile(lambda frame, event, _: event == "call" and calls.append(frame.f_code.co_name))
         if parser == "walk":
             INSTALLED.walk.walk_records(block, 0, len(block), 30, 0)
+        elif parser == "keys":
+            cursor = INSTALLED.filtering.BatchCursor(0, 0)
+            cursor.load(batch, -1, count)
+            cursor.advance()
+            cursor.map_keys(INSTALLED.key_table.KeyTable(1000, bytes(16), 0), False)
         else:
             INSTALLED.decoding.read_outlines(block, header)
 

@@ -22,6 +22,7 @@ class Parsers:
         self.plain_batch = self.modules["records.plain_batch"]
         self.decoding = self.modules["records.decoding"]
         self.filtering = self.modules["records.filtering"]
+        self.key_table = self.modules["records.key_table"]
         self.produce_bytes = self.modules["produce_bytes"]
         # The only import of one of them by another.
         self.plain_batch.walk_records = self.walk.walk_records
@@ -39,15 +40,18 @@ class Parsers:
             "intact": self.plain_batch.read_intact_header(memoryview(inside)[:end], 6),
             "records": outcome(self.decoding.read_records, batch, 0, header, decompressed_bytes_max=UNPACKED_BYTES_MAX),
             "outlines": outcome(self.decoding.read_outlines, batch[61:], header),
-            "filtered": outcome(self._filter, batch[61:], header),
+            "filtered": outcome(self._filter, batch, header),
         }
 
-    def _filter(self, block, header):
+    def _filter(self, batch, header):
         """What a compaction does with the records."""
-        outlines, offsets = self.decoding.read_outlines(block, header), {}
-        self.filtering.map_keys(outlines, offsets)
-        kept = self.filtering.keep_latest(outlines, offsets)
-        return offsets, kept and self.filtering.join_records(block, kept, kept[0][1])
+        cursor, table = self.filtering.BatchCursor(0, UNPACKED_BYTES_MAX), self.key_table.KeyTable(4096, bytes(16), 2)
+        cursor.load(batch, header.partition_leader_epoch, 2**63 - 1)
+        if not cursor.advance():
+            return None
+        cursor.map_keys(table, False)
+        count = cursor.select_latest(table, False)
+        return table.count, count and (cursor.has_tombstones, cursor.filtered(None), cursor.filtered(7))
 
     def read_request(self, data, start, end, version):
         """The fields of a Produce request, and a response to it. None if the general decoder must read it."""

@@ -1,7 +1,8 @@
 """When a log is due for compaction, and up to which offset it can be compacted.
 
 It is due when its share of uncompacted bytes reaches `min.cleanable.dirty.ratio`, when a record has waited for
-`max.compaction.lag.ms`, or when its last compaction stopped early.
+`max.compaction.lag.ms`, or when its last compaction stopped early. With that lag set, it is also due when tombstones
+have expired, so that a deleted key disappears without a further record.
 
 Compaction stops before the first segment that is active, not completely below the high watermark, not yet checkpointed,
 younger than `min.compaction.lag.ms`, or part of a transaction that is open or whose marker is not below the high
@@ -14,10 +15,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from millstream.broker.log.replica.partition_log import PartitionLog
-from millstream.broker.log.segments.segment import (
-    Segment,
-)
+from millstream.broker.log.segments.batch_files import header_at
+from millstream.broker.log.segments.segment import Segment
 from millstream.wal import StorageError
+
+# `has_outgrown` leaves smaller segments alone: a compaction costs several syncs, and they load quickly.
+OUTGROWN_BYTES_MIN = 512 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +34,8 @@ class Cleanable:
     dirty_bytes: int
     is_overdue: bool  # a record is uncompacted for longer than max.compaction.lag.ms
     is_unfinished: bool = False  # the last compaction stopped early, because its memory was used up
+    horizon_ms: int | None = None  # the earliest delete horizon of the tombstones in the compacted part, if known
+    may_drop_tombstones: bool = False
 
     @property
     def dirty_ratio(self) -> float:
@@ -39,6 +44,8 @@ class Cleanable:
     @property
     def is_due(self) -> bool:
         ratio_reached = self.dirty_ratio >= self.log.config.min_cleanable_dirty_ratio
+        if self.may_drop_tombstones and self.clean_bytes:
+            return True
         return self.dirty_bytes > 0 and (ratio_reached or self.is_overdue or self.is_unfinished)
 
 
@@ -75,8 +82,23 @@ def cleanable(
     return Cleanable(log, min(first_dirty_offset, end_offset), end_offset, clean_bytes, dirty_bytes, overdue)
 
 
+def has_outgrown(log: PartitionLog) -> bool:
+    """Whether the active segment is larger than the rest of the log.
+
+    Coordinators read their whole log before they serve. A roll at this point keeps it at twice its compacted size."""
+    return log.is_open and log.active.size_bytes >= max(OUTGROWN_BYTES_MIN, log.size_bytes - log.active.size_bytes)
+
+
+def has_overdue_active(log: PartitionLog, now_ms: int) -> bool:
+    """Whether a record of the active segment has waited for `max.compaction.lag.ms`. Raises StorageError."""
+    active, overdue_ms = log.active, now_ms - log.config.max_compaction_lag_ms
+    if overdue_ms <= 0 or not log.is_open or not active.size_bytes:
+        return False
+    return active.age_timestamp < overdue_ms or _begins_before(active, overdue_ms)
+
+
 def _begins_before(segment: Segment, timestamp: int) -> bool:
     with suppress(StorageError):  # the compaction reads this segment too, and reports the error
-        for _, header in segment.scan():
-            return 0 <= header.max_timestamp < timestamp
+        header = header_at(segment.disk, segment.log_path, 0)
+        return header is not None and 0 <= header.max_timestamp < timestamp
     return False

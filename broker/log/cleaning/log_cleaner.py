@@ -13,16 +13,18 @@ repeated until the next start. If the cleaned segments cannot be put in place, t
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Container, Iterable, Iterator
-from dataclasses import replace
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, replace
 from functools import partial
+from weakref import WeakKeyDictionary
 
 from millstream.broker.event_loop.background import WorkerSteps
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.cleaning.compaction import Compaction
 from millstream.broker.log.cleaning.compaction_rules import MEMORY_BYTES_DEFAULT
-from millstream.broker.log.cleaning.compaction_trigger import Cleanable, cleanable
+from millstream.broker.log.cleaning.compaction_trigger import Cleanable, cleanable, has_overdue_active
 from millstream.broker.log.files.disk import Disk
+from millstream.broker.log.log_config import LONG_MAX
 from millstream.broker.log.log_manager import LogManager
 from millstream.broker.log.recovery.opening import FREE_BYTES_MIN
 from millstream.broker.log.replica.partition_log import PartitionLog
@@ -34,39 +36,61 @@ logger = logging.getLogger(__name__)
 
 # The shortest time before a failed compaction is repeated.
 RETRY_MS = 60_000
-# `roll_outgrown` leaves smaller segments alone: a compaction costs several syncs, and they load quickly.
-OUTGROWN_BYTES_MIN = 512 * 1024
+# The shortest time before a compaction is repeated for the sake of tombstones, which may have to stay.
+TOMBSTONE_RETRY_MS = 1_000
+# A compaction that runs during the pause of another one gets the memory divided by this.
+PAUSE_MEMORY_DIVISOR = 8
+
+
+@dataclass(slots=True)
+class _History:
+    """What this process knows of the compactions of one log."""
+
+    # If the last one has failed: its time, and whether the log is not compacted any more.
+    failed_ms: int | None = None
+    is_given_up: bool = False
+    # If one has stopped early, because its key table was full: the offset that it should have reached. The log counts
+    # as unfinished until a later compaction gets there.
+    planned_end_offset: int = 0
+    # The earliest delete horizon of the tombstones that the last one has kept, and when to try to remove them.
+    horizon_ms: int | None = None
+    tombstones_due_ms: int = 0
+    rolled_ms: int = 0
 
 
 class LogCleaner:
-    """Runs one compaction at a time. `memory_bytes` returns log.cleaner.dedupe.buffer.size."""
+    """`memory_bytes` returns log.cleaner.dedupe.buffer.size."""
 
     def __init__(self, logs: LogManager, *, memory_bytes: Callable[[], int] = lambda: MEMORY_BYTES_DEFAULT) -> None:
         self._logs = logs
         self._memory_bytes = memory_bytes
-        # The logs that are not compacted any more.
-        self._uncleanable: set[PartitionLog] = set()
-        # The time of the last failed compaction of each log that will be compacted again.
-        self._failed_ms: dict[PartitionLog, int] = {}
-        # Logs whose compaction stopped early because its key map was full, each with the offset that it should have
-        # reached. A log counts as unfinished until a later compaction gets there.
-        self._unfinished: dict[PartitionLog, int] = {}
-        self._running: Compaction | None = None
+        self._histories: WeakKeyDictionary[PartitionLog, _History] = WeakKeyDictionary()
+        # The compactions between `begin` and `ended`.
+        self.running: dict[PartitionLog, Compaction] = {}
         # The log that is being repaired. It is not compacted meanwhile, because both use the same temporary file names.
         self.repairing: PartitionLog | None = None
 
-    def roll_outgrown(self, topics: Container[str]) -> None:
-        """Close each active segment of these topics that is larger than the rest of its log, so that it is compacted.
+    def _history(self, log: PartitionLog) -> _History:
+        return self._histories.get(log) or self._histories.setdefault(log, _History())
 
-        Coordinators read their whole log before they serve. This keeps it at about twice its compacted size."""
-        for log in list(self._logs.logs.values()):
-            if log.topic not in topics or not log.config.compact or not log.is_open:
-                continue
-            if log.active.size_bytes >= max(OUTGROWN_BYTES_MIN, log.size_bytes - log.active.size_bytes):
-                try:
-                    log.roll()
-                except StorageError as error:
-                    logger.error("cannot begin a new segment of %s: %s", log, error)
+    @property
+    def failed_logs(self) -> list[PartitionLog]:
+        """The logs that need a compaction, but whose last one has failed."""
+        failed = (log for log, history in self._histories.items() if history.failed_ms is not None)
+        return [log for log in failed if log.is_open and log.config.compact]
+
+    def must_roll(self, log: PartitionLog, now_ms: int) -> bool:
+        """Whether `max.compaction.lag.ms` requires a new segment. Raises StorageError.
+
+        That happens at most once in that time. Otherwise records with old timestamps would keep the cleaner busy."""
+        if not has_overdue_active(log, now_ms):
+            return False
+        return abs(now_ms - self._history(log).rolled_ms) >= log.config.max_compaction_lag_ms
+
+    def roll(self, log: PartitionLog, now_ms: int) -> None:
+        """Raises StorageError."""
+        log.roll()
+        self._history(log).rolled_ms = now_ms
 
     def read_timestamps(self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]) -> Steps[None]:
         """Read the timestamps that decide which logs are due, so that `due_work` need not wait for the disk."""
@@ -80,14 +104,19 @@ class LogCleaner:
             yield from log.without_blocking(partial(read, log))
             yield
 
-    def due_work(self, now: Callable[[], int], high_watermark_of: Callable[[PartitionLog], int]) -> Iterator[Cleanable]:
-        """Yield the logs that are due, until none is. The caller compacts each one before it takes the next.
+    def due_work(
+        self,
+        now: Callable[[], int],
+        high_watermark_of: Callable[[PartitionLog], int],
+        rank_of: Callable[[Cleanable], int] = lambda work: 1,
+    ) -> Iterator[Cleanable]:
+        """Yield each log that is due once. The caller compacts it before it takes the next.
 
-        All logs are compared once for each round, which begins with the largest share of uncompacted bytes."""
-        while due := [work for work in self.candidates(now(), high_watermark_of) if work.is_due]:
-            for chosen in sorted(due, key=lambda work: (work.is_overdue, work.dirty_ratio), reverse=True):
-                # The log may have changed during the compaction of the others.
-                yield from (work for work in self.candidates(now(), high_watermark_of, [chosen.log]) if work.is_due)
+        The highest rank comes first, and then the largest share of uncompacted bytes. Rank 0 leaves a log out."""
+        due = [work for work in self.candidates(now(), high_watermark_of) if work.is_due and rank_of(work)]
+        for chosen in sorted(due, key=lambda work: (rank_of(work), work.is_overdue, work.dirty_ratio), reverse=True):
+            # The log may have changed during the compaction of the others.
+            yield from (work for work in self.candidates(now(), high_watermark_of, [chosen.log]) if work.is_due)
 
     def choose(self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]) -> Cleanable | None:
         """Returns the first log of `due_work`, if any."""
@@ -96,41 +125,48 @@ class LogCleaner:
     def candidates(
         self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int], among: Iterable[PartitionLog] | None = None
     ) -> Iterator[Cleanable]:
-        """The logs that can be compacted, of all logs or `among` some."""
+        """The logs that can be compacted now, of all logs or `among` some."""
         for log in self._compactable(now_ms, among):
-            work = self._cleanable(log, now_ms, high_watermark_of(log), log.recovery_point)
-            yield replace(work, is_unfinished=True) if log in self._unfinished else work
+            if log not in self.running:
+                yield self._cleanable(log, now_ms, high_watermark_of(log), log.recovery_point)
 
-    def waiting_for_checkpoint(
-        self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]
-    ) -> list[PartitionLog]:
-        """The logs that are due for compaction, but whose segments a checkpoint must sync first."""
-        return [
-            log
-            for log in self._compactable(now_ms)
-            if (work := self._cleanable(log, now_ms, high_watermark_of(log), log.written_end_offset)).is_due
-            and work.end_offset > log.recovery_point
-        ]
+    def candidates_after_sync(
+        self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int], among: Iterable[PartitionLog] | None = None
+    ) -> Iterator[Cleanable]:
+        """Like `candidates`, as if a checkpoint had synced all segments, and no compaction were running."""
+        for log in self._compactable(now_ms, among):
+            yield self._cleanable(log, now_ms, high_watermark_of(log), log.written_end_offset)
 
     def _compactable(self, now_ms: int, among: Iterable[PartitionLog] | None = None) -> list[PartitionLog]:
         return [
             log
             for log in (self._logs.logs.values() if among is None else among)
             # The active segment is never compacted, so a log needs at least two segments.
-            if log.config.compact and len(log.segments) >= 2 and log.is_open and log not in self._uncleanable
-            if log is not self.repairing and not log.segments.damaged
-            if log not in self._failed_ms or self._may_retry(log, now_ms)
+            if log.config.compact and len(log.segments) >= 2 and log.is_open
+            if log is not self.repairing and not log.segments.damaged and self._may_try(log, now_ms)
         ]
 
-    def _may_retry(self, log: PartitionLog, now_ms: int) -> bool:
-        free_bytes = self._logs.disk.free_bytes(self._logs.data_directory) - FREE_BYTES_MIN
-        return abs(now_ms - self._failed_ms[log]) >= RETRY_MS and free_bytes >= log.size_bytes
+    def _may_try(self, log: PartitionLog, now_ms: int) -> bool:
+        history = self._history(log)
+        if history.failed_ms is None:
+            return True
+        if history.is_given_up or abs(now_ms - history.failed_ms) < RETRY_MS:
+            return False
+        return self._logs.disk.free_bytes(self._logs.data_directory) - FREE_BYTES_MIN >= log.size_bytes
 
     def _cleanable(self, log: PartitionLog, now_ms: int, high_watermark: int, synced_end_offset: int) -> Cleanable:
-        offset = self._logs.files.cleaned_until.get((log.topic, log.partition), 0)
+        offset, history = self._logs.files.cleaned_until.get((log.topic, log.partition), 0), self._history(log)
         # A compacted offset beyond the log's end means that an operator has restored an older copy of the directory.
         # Compact such a log from its start.
-        return cleanable(log, offset if offset <= log.log_end_offset else 0, now_ms, high_watermark, synced_end_offset)
+        offset = offset if offset <= log.log_end_offset else 0
+        work = cleanable(log, offset, now_ms, high_watermark, synced_end_offset)
+        has_lag = log.config.max_compaction_lag_ms < LONG_MAX
+        return replace(
+            work,
+            is_unfinished=history.planned_end_offset > 0 or history.failed_ms is not None,
+            horizon_ms=history.horizon_ms,
+            may_drop_tombstones=has_lag and now_ms >= history.tombstones_due_ms and work.end_offset >= offset,
+        )
 
     def start_over(self, log: PartitionLog) -> None:
         """Durably mark the whole log as not compacted. Runs on a worker thread. Raises StorageError."""
@@ -143,11 +179,16 @@ class LogCleaner:
 
         `expiry_ms` and `dated` decide which tombstones have expired, see `ExpiryClock`.
         `is_replicated`: whether all replicas are in sync."""
-        self._running = Compaction(work, now_ms, expiry_ms, self._memory_bytes(), is_replicated, dated)
-        return self._running
+        memory_bytes = self._memory_bytes() // (PAUSE_MEMORY_DIVISOR if self.running else 1)
+        compaction = self.running[work.log] = Compaction(work, now_ms, expiry_ms, memory_bytes, is_replicated, dated)
+        return compaction
+
+    def ended(self, log: PartitionLog) -> None:
+        """Call it if a compaction ends without `failed` or `swap`. Otherwise it does nothing."""
+        self.running.pop(log, None)
 
     def failed(self, log: PartitionLog, error: StorageError, now_ms: int) -> None:
-        compaction, self._running = self._running, None
+        compaction = self.running.pop(log, None)
         if log.is_closed or (compaction is not None and compaction.is_outdated):
             return  # not a failure: the log's files changed while the compaction read them
         if isinstance(error, DamageFound):
@@ -156,19 +197,24 @@ class LogCleaner:
             return
         if log.segments.damaged:
             return  # the log has known damage; it is compacted again after the repair
-        if isinstance(error, (CorruptionError, SyncFailed)):
-            self._give_up(log, error)
-            return
-        logger.error("compaction of %s failed; trying again when the disk has space for a copy of it: %s", log, error)
-        self._failed_ms[log] = now_ms
-
-    def _give_up(self, log: PartitionLog, error: StorageError) -> None:
-        logger.error("compaction of %s failed and is disabled until this node is restarted: %s", log, error)
-        self._uncleanable.add(log)
+        history = self._history(log)
+        history.failed_ms, history.is_given_up = now_ms, isinstance(error, (CorruptionError, SyncFailed))
+        if history.is_given_up:
+            logger.error("compaction of %s failed and is disabled until this node is restarted: %s", log, error)
+        else:
+            logger.error(
+                "compaction of %s failed; trying again when the disk has space for a copy of it: %s", log, error
+            )
 
     def swap(self, compaction: Compaction) -> WorkerSteps[bool]:
         """Replace the old segments. Returns False if the log changed in the meantime; it will be chosen again."""
-        log, self._running = compaction.log, None
+        try:
+            return (yield from self._swap(compaction))
+        finally:
+            self.ended(compaction.log)
+
+    def _swap(self, compaction: Compaction) -> WorkerSteps[bool]:
+        log = compaction.log
         with log.segments.swapping():
             try:
                 if not (yield from compaction.swap()):
@@ -180,13 +226,19 @@ class LogCleaner:
             yield partial(self._record_cleaned, log, compaction.end_offset)
         if log.is_closed:
             return False
-        self._failed_ms.pop(log, None)
-        planned_end_offset = self._unfinished.pop(log, compaction.planned_end_offset)
-        if compaction.end_offset < planned_end_offset:
-            self._unfinished[log] = planned_end_offset
-        log.compaction_count += 1
-        log.mark_dirty()
+        self._note_success(compaction)
+        if compaction.result.bytes_before:
+            log.compaction_count += 1
+            log.mark_dirty()
         return True
+
+    def _note_success(self, compaction: Compaction) -> None:
+        history, horizon_ms = self._history(compaction.log), compaction.result.horizon_ms
+        planned_end_offset = history.planned_end_offset or compaction.planned_end_offset
+        history.planned_end_offset = planned_end_offset if compaction.end_offset < planned_end_offset else 0
+        history.failed_ms, history.horizon_ms = None, horizon_ms
+        pause_ms = max(compaction.log.config.max_compaction_lag_ms, TOMBSTONE_RETRY_MS)
+        history.tombstones_due_ms = max(horizon_ms, compaction.now_ms + pause_ms)
 
     def _record_cleaned(self, log: PartitionLog, end_offset: int) -> None:
         """Runs on a worker thread, because a checkpoint holds the lock during its syncs."""

@@ -35,7 +35,7 @@ from millstream.broker.log.segments.compaction_swap import (
     with_space,
 )
 from millstream.broker.log.segments.indexes import NO_TIMESTAMP, AbortedTransaction
-from millstream.broker.log.segments.segment import RELATIVE_OFFSET_MAX, Damage, Segment
+from millstream.broker.log.segments.segment import RELATIVE_OFFSET_MAX, Damage, Segment, build_indexes
 from millstream.broker.log.segments.segment_check import ExpectedSegment, SegmentCheck, read_or_zeros
 from millstream.checksum import crc32c
 from millstream.protocol.records import CHECKED_FROM, BatchHeader, empty_batch, iterate_batches
@@ -111,7 +111,9 @@ class NewSegment:
             replace(self.expected, path=self._path, size_bytes=self.size_bytes, offset_index=None)
         ).run(disk):
             raise CorruptionError(f"the new copy of {self.old.log_path} is damaged at offset {damage[0].start_offset}")
-        complete_cleaned(disk, [self.old], aborted, self._index_interval_bytes)
+        headers = scan_headers(disk, self._path, 0, self.size_bytes)
+        indexes = build_indexes(headers, self.old.base_offset, self._index_interval_bytes)
+        complete_cleaned(disk, [self.old], aborted, indexes)
         disk.sync_directory(self._log.directory)
 
     def _keep_end_offset(self) -> None:

@@ -42,7 +42,6 @@ from millstream.broker.log.segments.segment import (
     TIME_INDEX_SUFFIX,
     TRANSACTION_INDEX_SUFFIX,
     Segment,
-    build_indexes,
 )
 from millstream.broker.platform.free_space import SPACE_RETRY_S
 from millstream.wal import CorruptionError, OutOfSpace
@@ -56,7 +55,7 @@ REPLACE_ALL_FILE = "replace-all"
 
 
 def complete_cleaned(
-    disk: Disk, old: Sequence[Segment], aborted: Sequence[AbortedTransaction], index_interval_bytes: int
+    disk: Disk, old: Sequence[Segment], aborted: Sequence[AbortedTransaction], indexes: tuple[bytes, bytes]
 ) -> None:
     """Sync the `.log.cleaned` file that will replace `old`, and write its indexes. The caller syncs their names."""
     first = old[0]
@@ -66,8 +65,7 @@ def complete_cleaned(
     disk.sync(path)
     # The name of the `.log` file must be durable before those of its indexes: indexes without it count as leftovers.
     disk.sync_directory(parent_of(path))
-    headers = scan_headers(disk, path, 0, disk.size(path))
-    offsets, times = build_indexes(headers, first.base_offset, index_interval_bytes)
+    offsets, times = indexes
     contents = {INDEX_SUFFIX: offsets, TIME_INDEX_SUFFIX: times}
     if aborted or disk.exists(first.stem + TRANSACTION_INDEX_SUFFIX):
         contents[TRANSACTION_INDEX_SUFFIX] = encode_aborted(aborted)

@@ -96,8 +96,8 @@ def test_retention_keeps_segments_when_it_is_turned_off_during_the_read(node, ho
 
 def test_cleaner_reads_the_age_of_segments(node, housekeeping) -> None:
     node.log.update_config(LogConfig(cleanup_policy=("compact",), max_compaction_lag_ms=FIFTY_YEARS_MS))
-    node.metadata.run(housekeeping._compact())
-    assert [work.is_overdue for work in housekeeping._candidates()] == [False]
+    node.metadata.run(housekeeping.compactions.run())
+    assert [work.is_overdue for work in housekeeping.compactions.candidates()] == [False]
 
 
 @pytest.mark.parametrize("lag_ms", [0, 1])

@@ -6,7 +6,9 @@ import asyncio
 import errno
 import itertools
 import logging
+import random
 import threading
+from collections import Counter
 from contextlib import closing
 from dataclasses import replace
 
@@ -15,15 +17,22 @@ from simulation import SimulatedCrash, SimulatedFilesystem
 from support.groups.loop import VirtualTimeLoop
 from support.log import keyed_batch, records_of
 from support.log.batches import NOW_MS
-from support.log.logs import LogOnDisk, run_blocking
+from support.log.logs import BYTES_PER_KEY, LogOnDisk, run_blocking
 
 from millstream.broker.event_loop.background import in_interruptible_worker, run_with_worker
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.log import AppendOrigin, LogConfig, PartitionLog
+from millstream.broker.log.cleaning import checked_batches
 from millstream.broker.log.cleaning.compaction import Compaction
-from millstream.broker.log.cleaning.compaction_rules import BYTES_PER_ENTRY
 from millstream.broker.log.cleaning.log_cleaner import RETRY_MS
-from millstream.protocol.records import ControlType, end_transaction_marker, iterate_batches
+from millstream.protocol.records import (
+    Compression,
+    ControlType,
+    Record,
+    build_batch,
+    end_transaction_marker,
+    iterate_batches,
+)
 
 DELETE_RETENTION_MS = 1000
 CONFIG = LogConfig(
@@ -328,7 +337,7 @@ def test_compaction_merges_small_segments_up_to_segment_bytes() -> None:
 
 
 def test_compaction_needs_several_passes_when_memory_is_small() -> None:
-    on_disk = LogOnDisk(CONFIG, cleaner_memory_bytes=BYTES_PER_ENTRY * 8)
+    on_disk = LogOnDisk(CONFIG, cleaner_memory_bytes=BYTES_PER_KEY * 8)
     latest = fill(on_disk, keys=30, rounds=6)
     rounds = 0
     while on_disk.compact(NOW_MS):
@@ -539,3 +548,60 @@ def test_swap_waits_while_a_rename_lacks_space(suffix: str, end: str) -> None:
 
     assert on_disk.log.is_open == compaction.result.swapped == (end == "space")
     assert latest_of(compactible(on_disk.disk.power_loss()).log) == latest
+
+
+@pytest.mark.parametrize("read_bytes", [61, 150, 1000])
+@pytest.mark.parametrize("codec", Compression)
+def test_result_is_the_same_for_any_codec_size_of_reads_and_pauses(codec, read_bytes, monkeypatch) -> None:
+    monkeypatch.setattr(checked_batches, "READ_BYTES", read_bytes)
+    rng, on_disk, rows = random.Random(read_bytes), compactible(), []
+    keys = [b"", b"\0", b"a", *(bytes(size) + b"k" for size in (7, 63, 64, 600))]
+    for number in range(30):
+        pairs = [(rng.choice(keys), rng.choice((None, b"", b"%d" % number))) for _ in range(rng.choice((1, 1, 70)))]
+        records = [Record(at, NOW_MS + rng.randrange(-200, 200), *pair) for at, pair in enumerate(pairs)]
+        on_disk.log.update_config(replace(CONFIG, segment_bytes=20_000))
+        base_offset = on_disk.append(build_batch(records, compression=codec), leader_epoch=number // 4).base_offset
+        rows += [replace(record, offset=base_offset + record.offset) for record in records]
+    on_disk.log.roll()
+    compaction = begin_compaction(on_disk)
+
+    while not compaction.run(1):
+        continue
+
+    assert run_blocking(on_disk.cleaner.swap(compaction))
+    stored = b"".join(on_disk.disk.content(segment.log_path) for segment in on_disk.log.segments)
+    assert records_of(stored) == sorted({row.key: row for row in rows}.values(), key=lambda row: row.offset)
+
+
+def test_compaction_reads_new_records_twice_and_compacted_ones_once() -> None:
+    on_disk = compactible()
+    fill(on_disk, keys=50, rounds=1)
+    on_disk.compact(NOW_MS)
+    fill(on_disk, keys=10, rounds=5)
+    on_disk.logs.checkpoint(0)
+    work, reads = on_disk.cleaner.choose(NOW_MS, lambda log: log.log_end_offset), []
+    compaction = begin_compaction(on_disk)
+    on_disk.disk.before_operation = lambda name, path: name == "read" and reads.append(path)
+
+    compaction.run()
+
+    sealed = on_disk.log.segments[:-1]
+    assert Counter(reads) == {each.log_path: 1 + (each.base_offset >= work.first_dirty_offset) for each in sealed}
+
+
+@pytest.mark.parametrize("position", [0, 7, 8, 11, 12, 15, 16, 17, 22, 26, 60, 70])
+@pytest.mark.parametrize("batch_index", [0, 1, -1])
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_damage_in_any_field_stops_the_compaction(position: int, batch_index: int, is_compacted: bool) -> None:
+    on_disk = compactible()
+    if is_compacted:
+        fill(on_disk, keys=40, rounds=1)
+        assert on_disk.compact(NOW_MS)
+    fill(on_disk, keys=2, rounds=20)
+    on_disk.logs.checkpoint(0)
+    content = on_disk.disk.content(on_disk.log.segments[0].log_path)
+    content[[start for start, _ in iterate_batches(bytes(content))][batch_index] + position] ^= 4
+
+    assert not on_disk.compact(NOW_MS)
+
+    assert on_disk.log.segments.damaged == [on_disk.log.segments[0]]

@@ -9,10 +9,9 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 from support.log import keyed_batch, records_of
 from support.log.batches import NOW_MS
-from support.log.logs import LogOnDisk, run_blocking
+from support.log.logs import BYTES_PER_KEY, LogOnDisk, run_blocking
 
 from millstream.broker.log import AppendOrigin, LogConfig
-from millstream.broker.log.cleaning.compaction_rules import BYTES_PER_ENTRY
 from millstream.broker.log.log_config import LONG_MAX
 from millstream.protocol.records import ControlType, end_transaction_marker, iterate_batches
 from millstream.wal import StorageError
@@ -25,7 +24,7 @@ class Table(LogOnDisk):
     """A compacted log. Producer 0 has no transactions."""
 
     def __init__(self, config=CONFIG, *, keys_in_memory=1000):
-        super().__init__(config, cleaner_memory_bytes=keys_in_memory * BYTES_PER_ENTRY)
+        super().__init__(config, cleaner_memory_bytes=keys_in_memory * BYTES_PER_KEY)
         self.now_ms = NOW_MS
         self._sequences = {}
 
@@ -256,3 +255,61 @@ def test_consumer_reads_the_committed_state_after_every_compaction(seed):
     for _ in range(15):
         table.compact_later()
     assert sorted(table.committed()) == sorted(expected.items())
+
+
+LAG_MS = 300
+WITH_LAG = replace(CONFIG, max_compaction_lag_ms=LAG_MS)
+
+
+def deleted_key(config):
+    table = Table(config)
+    table.write((b"alice", b"old"), (b"bob", b"stays"))
+    table.write((b"alice", None))
+    table.roll()
+    assert table.compact(NOW_MS)
+    return table
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_expired_tombstone_goes_without_a_further_record_when_the_lag_is_limited(is_restarted):
+    table = deleted_key(WITH_LAG)
+    if is_restarted:
+        table.restart()
+        assert table.compact(NOW_MS)
+        assert not table.log.compaction_count, "it has only looked for tombstones"
+    assert not table.compact(NOW_MS + DELETE_RETENTION_MS - 1)
+
+    assert table.compact(NOW_MS + DELETE_RETENTION_MS)
+
+    assert table.committed() == [(b"bob", b"stays")]
+    assert not table.compact(NOW_MS + 100 * DELETE_RETENTION_MS)
+
+
+def test_expired_tombstone_causes_no_compaction_without_a_limit_for_the_lag():
+    assert not deleted_key(CONFIG).compact(NOW_MS + 100 * DELETE_RETENTION_MS)
+
+
+def test_tombstone_that_waits_for_a_replica_causes_no_reads_and_goes_later():
+    table, operations = deleted_key(WITH_LAG), []
+    table.logs.checkpoint(0)
+    table.disk.before_operation = lambda name, path: path.endswith((".log", ".cleaned")) and operations.append(name)
+    assert table.compact(NOW_MS + DELETE_RETENTION_MS, is_replicated=False)
+    assert not table.compact(NOW_MS + DELETE_RETENTION_MS + 1)
+    assert not operations
+
+    assert table.compact(NOW_MS + 3 * DELETE_RETENTION_MS)
+    assert table.committed() == [(b"bob", b"stays")]
+
+
+def test_active_segment_is_sealed_after_the_lag_but_not_more_often():
+    table = Table(WITH_LAG)
+    assert not table.cleaner.must_roll(table.log, NOW_MS + 2 * LAG_MS)
+    table.write((b"key", b"old"))
+    assert [table.cleaner.must_roll(table.log, NOW_MS + LAG_MS + ms) for ms in (0, 1)] == [False, True]
+
+    table.cleaner.roll(table.log, NOW_MS + LAG_MS + 1)
+    table.write((b"key", b"with an old timestamp"))
+
+    assert [table.cleaner.must_roll(table.log, NOW_MS + 2 * LAG_MS + ms) for ms in (0, 1)] == [False, True]
+    table.log.update_config(CONFIG)
+    assert not table.cleaner.must_roll(table.log, 2 * NOW_MS)

@@ -22,7 +22,7 @@ from support.waiting import wait_until
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.log import AppendOrigin, LogConfig, Truncation
-from millstream.broker.log.cleaning.log_cleaner import OUTGROWN_BYTES_MIN
+from millstream.broker.log.cleaning.compaction_trigger import OUTGROWN_BYTES_MIN
 from millstream.broker.node.late_transactions import LateTransactionWatch
 from millstream.protocol.records import ControlType, end_transaction_marker
 from millstream.wal import Journal

@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import (
+    BatchCursor,
     BatchHeader,
     Compression,
+    KeyTable,
     Record,
     build_batch,
     check_records,
-    filter_batch,
     null_key_indexes,
     read_batch_header,
     read_outlines,
-    read_record_block,
     read_records,
 )
 from millstream.protocol.records.batch import assemble
@@ -121,17 +123,19 @@ def test_validation_accepts_the_same_records_as_decoding(rows: list[Record], dam
 def test_filtered_batch_equals_one_built_from_the_kept_records(
     rows, step, compression, log_append_time_ms, old_horizon_ms, horizon_ms
 ) -> None:
+    rows = [replace(row, key=b"%d" % row.offset + (row.key or b"")) for row in rows]
     same = {"compression": compression, "log_append_time_ms": log_append_time_ms, "last_offset": len(rows) + 2}
     same |= {"partition_leader_epoch": 4, "producer_id": 9, "producer_epoch": 1, "base_sequence": 3}
     batch = build_batch(rows, delete_horizon_ms=old_horizon_ms, transactional=True, **same)
-    header = read_batch_header(batch)
-    block = read_record_block(batch, 0, header, BYTES_MAX)
-    first = (step - 1) % len(rows)
+    records = read_records(batch, 0, read_batch_header(batch), decompressed_bytes_max=BYTES_MAX)
+    kept = records[(step - 1) % len(rows) :: step]
+    table, cursor = KeyTable(4096, bytes(16), 2**40), BatchCursor(0, BYTES_MAX)
+    for record in records:
+        table.put(record.key, 0, len(record.key), record.offset + (record not in kept))
+    cursor.load(batch, 4, len(rows) + 3)
 
-    filtered = filter_batch(header, block, read_outlines(block, header)[first::step], horizon_ms)
-
-    kept = read_records(batch, 0, header, decompressed_bytes_max=BYTES_MAX)[first::step]
-    assert filtered == build_batch(kept, delete_horizon_ms=horizon_ms, transactional=True, **same)
+    assert cursor.advance() and cursor.select_latest(table, False) == len(kept)
+    assert cursor.filtered(horizon_ms) == build_batch(kept, delete_horizon_ms=horizon_ms, transactional=True, **same)
 
 
 @pytest.mark.parametrize("count", [63, 64, 65, 8191, 8192, 8193, 20_000])

@@ -47,6 +47,10 @@ REMEDIES = {
         disks.checkpoints_can_be_written_again,
         disks.node_is_restarted_after_a_failed_checkpoint,
     ],
+    Kind.COMPACTION_BEHIND: [
+        "simulation/remedies/test_compaction.py::test_log_with_too_many_keys_is_behind_until_the_buffer_is_raised",
+        "simulation/remedies/test_compaction.py::test_failed_compaction_is_reported_until_it_succeeds",
+    ],
     Kind.DISK_SLOW: [disks.slow_disk_is_relieved],
     Kind.NODE_DEMOTED: [disks.hanging_disk_answers_again],
     Kind.REPLICAS_OFFLINE: [disks.directory_is_restored],

@@ -26,6 +26,8 @@ from support.log.batches import NOW_MS
 DIRECTORY = "data/logs"
 TOPIC = "orders"
 TOPIC_ID = bytes(range(16))
+# What `log.cleaner.dedupe.buffer.size` needs for each key, if there are only a few.
+BYTES_PER_KEY = 30
 
 T = TypeVar("T")
 

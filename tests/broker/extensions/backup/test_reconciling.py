@@ -17,7 +17,7 @@ from support.waiting import wait_until
 
 from millstream.broker.extensions.backup import create_backup
 from millstream.broker.extensions.backup.restored_logs import RestoredLogs
-from millstream.broker.log.cleaning.log_cleaner import OUTGROWN_BYTES_MIN
+from millstream.broker.log.cleaning.compaction_trigger import OUTGROWN_BYTES_MIN
 from millstream.broker.metadata_log import read_metadata
 from millstream.wal import OsFilesystem
 
