@@ -15,7 +15,7 @@ from __future__ import annotations
 from millstream import __version__
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import authorized_cluster_operations, is_allowed, require
-from millstream.broker.health.findings import ADVISORY, CLUSTER, HEALTH_TAG, NODE, Finding, findings_as_tags
+from millstream.broker.health.findings import HEALTH_TAG, NODE, Finding, findings_as_tags
 from millstream.broker.metadata import with_machine
 from millstream.broker.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER, CLUSTER_ACTION, DESCRIBE_CLUSTER
@@ -102,8 +102,7 @@ async def _findings(services: Services, context: RequestContext, scope: bytes) -
     if scope == NODE:
         findings = await services.health.findings()
         return findings if is_allowed(services, context, CLUSTER_ACTION) else visible_to(services, context, findings)
-    findings = await everything_wrong(services, context, services.slices)
-    return [each for each in findings if scope != CLUSTER or each.kind not in ADVISORY]
+    return await everything_wrong(services, context, services.slices)
 
 
 def _describe(services: Services, context: RequestContext, request: DescribeClusterRequest) -> DescribeClusterResponse:

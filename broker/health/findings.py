@@ -3,10 +3,9 @@
 Nodes send findings to each other and to the command line as JSON, in a tagged field of DescribeCluster. Kafka numbers
 its tags from 0, so Millstream uses 10000 to avoid a clash. Other brokers and clients ignore the unknown tag.
 
-    request  10000: which findings are wanted: `node`, `cluster` or `all`
+    request  10000: which findings are wanted: `node` or `all`
     response 10000: a list of findings
-    response 10005: more of them, which 0.8.0 must not see: it would take an unknown advisory kind for a problem
-    response 10006: likewise, those that 0.10.0 must not see
+    response 10005, 10006: more of them, only from nodes of 0.12.0
 """
 
 from __future__ import annotations
@@ -19,9 +18,8 @@ import msgspec
 from millstream.broker.metadata import some_partitions
 
 HEALTH_TAG = 10_000
-# The scopes of a request: the findings of one node, or those of the whole cluster. Only ALL includes the ADVISORY ones,
-# because the command of 0.6.0 asks for CLUSTER and fails with any finding. Earlier nodes read ALL as CLUSTER.
-NODE, CLUSTER, ALL = b"node", b"cluster", b"all"
+# The scopes of a request: the findings of one node, or those of the whole cluster.
+NODE, ALL = b"node", b"all"
 NO_NODE = -1
 # The most partitions that the text or the command of a finding lists by name.
 NAMED_MAX = 5
@@ -91,17 +89,10 @@ class Kind(StrEnum):
     SHARE_LOCKS_EXPIRED = "share_locks_expired"
 
 
-# The advisory kinds that some release does not know, each with a tag that such a release ignores.
-_LATER_ADVISORY: dict[str, int] = {
-    Kind.LEFTOVER_FILES: 10_005,
-    Kind.OUTSIDE_SERVICE_FAILS: 10_006,
-    Kind.STORE_VARIABLE_CONFLICTS: 10_006,
-}
 # A cluster with only these counts as healthy. They appear in every rolling change of a setting, or while clusters share
 # an object store, and scripts wait for a healthy cluster before they restart the next node.
-ADVISORY = frozenset(_LATER_ADVISORY) | frozenset(
-    {Kind.SETTINGS_DIFFER, Kind.SETTING_WITHOUT_EFFECT, Kind.REMOTE_OBJECTS_UNKNOWN, Kind.REMOTE_OBJECTS_INHERITED}
-)
+ADVISORY = {Kind.SETTINGS_DIFFER, Kind.SETTING_WITHOUT_EFFECT, Kind.LEFTOVER_FILES, Kind.OUTSIDE_SERVICE_FAILS}
+ADVISORY |= {Kind.STORE_VARIABLE_CONFLICTS, Kind.REMOTE_OBJECTS_UNKNOWN, Kind.REMOTE_OBJECTS_INHERITED}
 
 
 class Finding(msgspec.Struct, frozen=True):
@@ -125,6 +116,12 @@ class Finding(msgspec.Struct, frozen=True):
     command: str = ""
     details: tuple[str, ...] = ()
     is_result: bool = False
+    # Follows from the kind. It is sent, because the reader may not know the kind.
+    is_advisory: bool = False
+
+    def __post_init__(self) -> None:
+        if self.kind in ADVISORY:
+            msgspec.structs.force_setattr(self, "is_advisory", True)
 
     @property
     def sentence(self) -> str:
@@ -171,10 +168,7 @@ def worst_first(findings: Iterable[Finding]) -> list[Finding]:
 
 
 def findings_as_tags(findings: Sequence[Finding]) -> list[tuple[int, bytes]]:
-    lists: dict[int, list[Finding]] = {HEALTH_TAG: []}
-    for finding in findings:
-        lists.setdefault(_LATER_ADVISORY.get(finding.kind, HEALTH_TAG), []).append(finding)
-    return [(tag, msgspec.json.encode(lists[tag])) for tag in sorted(lists)]
+    return [(HEALTH_TAG, msgspec.json.encode(findings))]
 
 
 def findings_in(tagged_fields: Iterable[tuple[int, bytes]] | None) -> list[Finding] | None:
@@ -182,5 +176,5 @@ def findings_in(tagged_fields: Iterable[tuple[int, bytes]] | None) -> list[Findi
     tags = dict(tagged_fields or ())
     if HEALTH_TAG not in tags:
         return None
-    lists = [tags[tag] for tag in sorted({HEALTH_TAG, *_LATER_ADVISORY.values()}) if tag in tags]
+    lists = [tags[tag] for tag in (HEALTH_TAG, 10_005, 10_006) if tag in tags]
     return [finding for each in lists for finding in msgspec.json.decode(each, type=list[Finding])]

@@ -9,7 +9,15 @@ from millstream.broker.config.group_configs import PAUSE
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.extensions.admin.safe_to_stop import nodes_that_stop_with, partitions_that_need, why_quorum_needs
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
-from millstream.broker.health.findings import HEALTH_TAG, Finding, Kind, findings_as_tags, findings_in, worst_first
+from millstream.broker.health.findings import (
+    ADVISORY,
+    HEALTH_TAG,
+    Finding,
+    Kind,
+    findings_as_tags,
+    findings_in,
+    worst_first,
+)
 from millstream.broker.health.quorum import QuorumState, may_run_field, quorum_state, unreadable_field
 from millstream.broker.metadata import (
     NO_LEADER,
@@ -255,16 +263,28 @@ def test_findings_of_a_newer_node_can_be_read():
     assert findings_in(findings_as_tags([])) == []
 
 
-def test_earlier_releases_do_not_see_an_advisory_kind_that_they_would_take_for_a_problem():
+def test_finding_is_advisory_for_a_reader_that_does_not_know_its_kind():
     findings = [Finding(Kind.DISK_FULL, "critical", "Full"), Finding(Kind.LEFTOVER_FILES, "warning", "Kept")]
-    findings.append(Finding(Kind.OUTSIDE_SERVICE_FAILS, "warning", "Silent"))
+    [(tag, sent)] = findings_as_tags(findings)
 
-    tags = findings_as_tags(findings)
+    received = findings_in([(tag, sent.replace(b"leftover_files", b"new"))])
 
-    assert findings_in(tags) == findings
-    assert findings_in([(HEALTH_TAG, dict(tags)[HEALTH_TAG])]) == findings[:1]
-    assert findings_in([each for each in tags if each[0] <= 10_005]) == findings[:2]
+    assert [(each.kind, each.is_advisory) for each in received] == [("disk_full", False), ("new", True)]
     assert findings_in(None) is None
+
+
+@pytest.mark.parametrize("tag", [10_005, 10_006])
+def test_advisory_findings_of_the_previous_release_are_read(tag):
+    [finding] = findings_in([(HEALTH_TAG, b"[]"), (tag, b'[{"kind":"leftover_files","severity":"","problem":""}]')])
+
+    assert finding.is_advisory
+
+
+def test_previous_release_takes_no_advisory_kind_for_a_problem():
+    """0.12.0 ignores `is_advisory`, and has this list. Delete the test when it is no longer the previous release."""
+    known = {"leftover_files", "outside_service_fails", "store_variable_conflicts", "settings_differ"}
+
+    assert known | {"setting_without_effect", "remote_objects_unknown", "remote_objects_inherited"} >= ADVISORY
 
 
 def test_unavailable_node_comes_before_its_results():

@@ -12,7 +12,7 @@ import pytest
 
 from millstream.broker.client.requests import produce_request
 from millstream.broker.config import BrokerConfig
-from millstream.broker.health.findings import ADVISORY, ALL, HEALTH_TAG, findings_in
+from millstream.broker.health.findings import ALL, HEALTH_TAG, findings_in
 from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.cluster import DescribeClusterRequest
@@ -166,7 +166,7 @@ class Site:
         return findings_in(self._call(self.cluster.running[0], request, 0).unknown_tagged_fields)
 
     def problems(self):
-        return [each for each in self.findings() if each.kind not in ADVISORY]
+        return [each for each in self.findings() if not each.is_advisory]
 
     # --- clients ---
 

@@ -51,8 +51,8 @@ class Site:
         assert (program, status) == ("millstream", 0), f"{command}: {output}{errors}"
         return output
 
-    def findings(self, scope=ALL):
-        request = DescribeClusterRequest(unknown_tagged_fields=[(HEALTH_TAG, scope)])
+    def findings(self):
+        request = DescribeClusterRequest(unknown_tagged_fields=[(HEALTH_TAG, ALL)])
         return findings_in(self.call(self.broker, request, 0).unknown_tagged_fields)
 
     def write(self, size=100):

@@ -6,7 +6,7 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.config import MIN_ISR
-from millstream.broker.health.findings import CLUSTER, Kind
+from millstream.broker.health.findings import Kind
 from simulation.invariants.settings import minimums_in_use
 
 # Longer than a session.
@@ -144,7 +144,7 @@ def test_health_and_refusal_name_the_minimum_and_the_command_lowers_it(site, res
     site.until(site.accepts_writes)
 
 
-def test_health_names_the_inherited_value_but_not_to_earlier_commands(site):
+def test_health_names_the_inherited_value_as_advice(site):
     site.start(own_settings={2: {"num.partitions": "4"}})
 
     [finding] = site.findings()
@@ -152,4 +152,4 @@ def test_health_names_the_inherited_value_but_not_to_earlier_commands(site):
     assert (
         "not set on nodes 1, 3; 4 on node 2. All nodes use 4. It comes from the configuration of node 2" in finding.text
     )
-    assert site.findings(CLUSTER) == []
+    assert finding.is_advisory

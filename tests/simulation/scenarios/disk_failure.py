@@ -18,7 +18,7 @@ from itertools import product
 from typing import NamedTuple
 
 from millstream.broker.cluster.storage_failures import LOG_STOP_MS
-from millstream.broker.health.findings import CLUSTER, HEALTH_TAG, Finding, findings_in
+from millstream.broker.health.findings import ALL, HEALTH_TAG, Finding, findings_in
 from millstream.protocol.messages.cluster import DescribeClusterRequest
 from millstream.protocol.messages.internal import CheckLogRequest
 from millstream.protocol.messages.topics import CreatableReplicaAssignment, CreatableTopicConfig
@@ -272,11 +272,12 @@ class DiskFailureScenario(Scenario):
         self._call(node_id, CheckLogRequest(topic_id=topic_id, partition=SUBJECT[1], offset=0), 0)
 
     def _health(self) -> list[Finding] | None:
-        """What `millstream cluster health` shows."""
+        """What makes `millstream cluster health` fail."""
         request = DescribeClusterRequest()
-        request.unknown_tagged_fields = [(HEALTH_TAG, CLUSTER)]
+        request.unknown_tagged_fields = [(HEALTH_TAG, ALL)]
         responses = (self._call(each.node_id, request, 0) for each in self.cluster.running)
-        return next((findings_in(each.unknown_tagged_fields) for each in responses if each is not None), None)
+        found = next((findings_in(each.unknown_tagged_fields) for each in responses if each is not None), None)
+        return found and [each for each in found if not each.is_advisory]
 
     def _call(self, node_id: int, request, version: int):
         """Returns the response, or None."""

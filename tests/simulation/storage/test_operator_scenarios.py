@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from support.exhaustive import mostly_exhaustive
 
-from millstream.broker.health.findings import CLUSTER, HEALTH_TAG, Finding, Kind, findings_in
+from millstream.broker.health.findings import ALL, HEALTH_TAG, Finding, Kind, findings_in
 from millstream.broker.metadata import NO_LEADER
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.cluster import DescribeClusterRequest
@@ -91,15 +91,15 @@ def elect_unclean(cluster: SimulatedCluster) -> PartitionResult:
 
 
 def findings(cluster: SimulatedCluster) -> list[Finding]:
-    """What `millstream cluster health` shows."""
+    """What makes `millstream cluster health` fail."""
 
     async def ask() -> list[Finding]:
         connection = await Connection.open(cluster.bootstrap[cluster.running[0].node_id - 1], "admin", 0)
         request = DescribeClusterRequest()
-        request.unknown_tagged_fields = [(HEALTH_TAG, CLUSTER)]
+        request.unknown_tagged_fields = [(HEALTH_TAG, ALL)]
         response = await connection.call(request, version=0, within_s=10)
         connection.close()
-        return findings_in(response.unknown_tagged_fields) or []
+        return [each for each in findings_in(response.unknown_tagged_fields) or [] if not each.is_advisory]
 
     observer = cluster.world.machine("observer")
     answer = observer.start_process().spawn(ask())

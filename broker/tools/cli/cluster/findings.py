@@ -17,7 +17,7 @@ from millstream.broker.client.reassignments import running_moves
 from millstream.broker.client.releases import features_of_reachable, known_releases
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
-from millstream.broker.health.findings import ADVISORY, ALL, HEALTH_TAG, Finding, Kind, findings_in, worst_first
+from millstream.broker.health.findings import ALL, HEALTH_TAG, Finding, Kind, findings_in, worst_first
 from millstream.broker.health.quorum import QuorumState, quorum_state
 from millstream.broker.health.upgrade import upgrade_note
 from millstream.broker.metadata import METADATA_VERSION, BrokerRegistration, MetadataImage, PartitionImage, TopicImage
@@ -41,7 +41,7 @@ class Health:
 
     @property
     def is_healthy(self) -> bool:
-        return all(each.kind in ADVISORY for each in self.findings)
+        return all(each.is_advisory for each in self.findings)
 
     def as_json(self) -> dict[str, object]:
         return {
