@@ -65,8 +65,8 @@ class WriteScheduler:
         self._waiters: _Waiters = []
         # The rest of a group whose writing continues in the next iteration.
         self._paused: tuple[list[Writable], _Waiters] | None = None
-        # The waiters of earlier event-loop iterations, by a running number. This is no queue, because with
-        # `flush=interval` an iteration may be acknowledged before an older one.
+        # The waiters of earlier event-loop iterations, by a running number. This is no queue, because
+        # `end_all` resumes them before their callbacks have run.
         self._by_iteration: dict[int, _Waiters] = {}
         self._count = 0
 

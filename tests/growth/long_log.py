@@ -121,11 +121,14 @@ class LongLog:
 
     def upload(self):
         """Upload the closed segments."""
-        leader, end_offset = self.leader, self.log.active.base_offset
-        tiering = leader.node._partition_services.tiering
-        self.cluster.run_on(leader, tiering.check())
-        self.cluster.wait_until(lambda: not tiering._tasks)
+        end_offset = self.log.active.base_offset
+        self.try_upload()
         assert self.remote_log.end_offset == end_offset
+
+    def try_upload(self):
+        tiering = self.leader.node._partition_services.tiering
+        self.cluster.run_on(self.leader, tiering.check())
+        self.cluster.wait_until(lambda: not tiering._tasks)
 
     def restart(self):
         self.cluster.stop(leader := self.leader)

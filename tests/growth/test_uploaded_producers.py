@@ -77,7 +77,6 @@ def test_uploads_go_on_with_the_right_producers_while_the_store_cannot_be_read()
         long.upload()
         long.grow(3)
         long.restart()
-        long.cluster.run_on(long.leader, long.leader.node._partition_services.tiering._store_check.run())
         long.cluster.world.object_store.refused = {"get_range"}
 
         long.upload()
@@ -91,12 +90,10 @@ def test_upload_waits_for_the_store_when_only_that_has_the_earlier_producers():
         long.grow(3)
         long.apply_retention()
         long.restart()
-        store, tiering = long.cluster.world.object_store, long.leader.node._partition_services.tiering
-        long.cluster.run_on(long.leader, tiering._store_check.run())
-        store.refused, uploaded = {"get_range"}, long.remote_log
+        store, uploaded = long.cluster.world.object_store, long.remote_log
+        store.refused = {"get_range"}
 
-        long.cluster.run_on(long.leader, tiering.check())
-        long.cluster.wait_until(lambda: not tiering._tasks)
+        long.try_upload()
         assert long.remote_log == uploaded
 
         store.refused = set()

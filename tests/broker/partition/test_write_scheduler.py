@@ -97,16 +97,6 @@ def test_woken_fetches_are_answered_first_unless_a_write_would_delay_the_produce
     assert world.resumed == expected
 
 
-def test_newer_iteration_resumes_first_when_it_is_acknowledged_first(world: World) -> None:
-    """With flush=interval, one iteration may wait for the disk while a later one is acknowledged from the
-    page cache."""
-    for name in ("older", "younger"):
-        world.request(name)
-        world.loop.settle()
-    world.disk.pending[1]()
-    assert world.resumed == ["younger"]
-
-
 def test_appends_are_written_once_and_nothing_waits_when_no_request_does(world: World) -> None:
     partition = Appended()
     world.scheduler.schedule_write(partition)
@@ -129,6 +119,8 @@ def test_requests_resume_once_when_the_journal_failed(world: World) -> None:
     world.request("first")
     world.loop.settle()
     world.scheduler.end_all()
+    world.request("later")
+    world.loop.settle()
     world.disk.pending[0]()
     assert world.resumed == ["first"]
 

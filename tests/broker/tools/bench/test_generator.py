@@ -132,7 +132,7 @@ class FakeProducer:
     Like librdkafka, `poll` rounds its timeout down to milliseconds.
     """
 
-    def __init__(self, settings: dict[str, Any]) -> None:
+    def __init__(self) -> None:
         self.polls = 0
         self._reports: list[Callable[[Any, Any], None]] = []
 
@@ -151,10 +151,8 @@ class FakeProducer:
 
 def test_librdkafka_open_loop_does_not_spin(monkeypatch: pytest.MonkeyPatch) -> None:
     """Regression: with timeouts below a millisecond, poll() does not wait, and the loop took a CPU from the broker."""
-    monkeypatch.setattr(
-        "millstream.broker.tools.bench.librdkafka.import_confluent_kafka",
-        lambda: SimpleNamespace(Producer=FakeProducer),
-    )
+    library = FakeProducer()
+    monkeypatch.setattr("confluent_kafka.Producer", lambda settings: library)
     options = BenchOptions(client="librdkafka", rate_limit=2000.0, duration_s=0.25, warmup_s=0.0)
     plans = [ConnectionPlan(connection_id=1, host="", port=0, partitions=[])] * 64
     (spec,) = worker_specs(options, plans)
@@ -164,7 +162,7 @@ def test_librdkafka_open_loop_does_not_spin(monkeypatch: pytest.MonkeyPatch) -> 
 
     (account,) = cast("list[dict[str, Any]]", result["accounts"])
     assert account["sent"] > 0
-    assert producer._producer.polls < 10 * account["sent"] + 100
+    assert 0 < library.polls < 10 * account["sent"] + 100
 
 
 @pytest.mark.exhaustive
