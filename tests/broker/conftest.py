@@ -14,3 +14,20 @@ def scripted_node():
 
     with ExitStack() as stack:
         yield lambda *settings, **options: stack.enter_context(ScriptedNode(*settings, **options)).join()
+
+
+@pytest.fixture(scope="module")
+def node_of_module():
+    from support.scripted.node import OUTSIDE, ScriptedNode
+
+    with ScriptedNode(OUTSIDE, peers=()) as node:
+        yield node.join()
+
+
+@pytest.fixture
+def node(node_of_module):
+    """A scripted node without other brokers, topics or changed settings.
+
+    The tests of a file share it. A test that fails its disk or replaces a service starts its own `scripted_node`."""
+    yield node_of_module
+    node_of_module.reset()

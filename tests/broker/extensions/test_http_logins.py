@@ -7,7 +7,7 @@ import base64
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from support.processes.handler_call import services_of
+from support.processes.data_node import DataNode
 from support.processes.metadata_node import MetadataNode
 
 from millstream.broker.extensions.http_logins import HttpLogins
@@ -30,7 +30,7 @@ def test_wrong_passwords_do_not_delay_those_who_have_logged_in() -> None:
     with MetadataNode() as node, ThreadPoolExecutor(1) as workers:
         node.propose(scram_record("admin", SCRAM_MECHANISMS[MECHANISM], credential))
         node.loop.set_default_executor(workers)
-        logins = HttpLogins(services_of(node), "console", is_needed=True)
+        logins = HttpLogins(DataNode(node).services, "console", is_needed=True)
 
         async def scenario() -> None:
             await logins.session(request_of("admin", "right"))

@@ -6,7 +6,9 @@ from collections.abc import Callable, Iterator
 
 import pytest
 from support.groups import GroupWorld
-from support.groups.handler_node import HandlerNode
+from support.groups.requests import ORDERS_ID
+
+from millstream.broker.metadata import CONSUMER_OFFSETS, PartitionRecord, TopicRecord
 
 MakeWorld = Callable[..., GroupWorld]
 
@@ -31,7 +33,8 @@ def world(make_world: MakeWorld) -> GroupWorld:
 
 
 @pytest.fixture
-def node() -> Iterator[HandlerNode]:
-    node = HandlerNode()
-    yield node
-    node.world.close()
+def node(node):
+    """It coordinates all groups. The topic `orders` has two partitions."""
+    node.offsets = node.create(CONSUMER_OFFSETS, replicas=[1], min_isr=1)
+    node.decide(TopicRecord("orders", ORDERS_ID), *(PartitionRecord(ORDERS_ID, index, [1], [1], 1) for index in (0, 1)))
+    return node

@@ -2,56 +2,62 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 from support.groups.heartbeats import HeartbeatClient, settle
 from support.groups.world import REBALANCE_MS, SESSION_MS
 
 from millstream.broker.group_history import EVENTS_MAX, HISTORY_TAG, RECENT_MS, GroupHistory, history_in
+from millstream.broker.handlers import describe_groups
+from millstream.broker.request import RequestContext, Session
 from millstream.protocol import ApiKey
 from millstream.protocol.messages.groups import DescribeGroupsRequest, MemberIdentity
 
 
-def recent(node, tags=((HISTORY_TAG, b""),)):
+def recent(world, tags=((HISTORY_TAG, b""),)):
     request = DescribeGroupsRequest(groups=["g"], unknown_tagged_fields=list(tags) or None)
-    return history_in(node.send(ApiKey.DESCRIBE_GROUPS, 6, request).groups[0].unknown_tagged_fields)
+    services = SimpleNamespace(groups=world.coordinator, authorizer=None, slices=world.slices)
+    context = RequestContext(ApiKey.DESCRIBE_GROUPS, 6, 1, Session("PLAINTEXT", "10.0.0.1"))
+    response = world.ask(describe_groups.handle(services, context, request)).response
+    return history_in(response.groups[0].unknown_tagged_fields)
 
 
-def test_member_that_leaves_is_reported_with_its_own_reason(node):
-    [member] = node.world.stable_group()
-    node.world.leave(MemberIdentity(member_id=member.member_id, reason="consumer poll timeout has expired."))
-    node.world.advance(4000)
+def test_member_that_leaves_is_reported_with_its_own_reason(world):
+    [member] = world.stable_group()
+    world.leave(MemberIdentity(member_id=member.member_id, reason="consumer poll timeout has expired."))
+    world.advance(4000)
 
-    left, joined = recent(node).rebalances
+    left, joined = recent(world).rebalances
 
     assert left.reason == f"{member.member_id} left (client reason: consumer poll timeout has expired.)"
     assert (left.age_ms, left.is_departure, joined.is_departure) == (4000, True, False)
-    assert recent(node).timeouts == ()
-    assert recent(node, tags=()) is None
+    assert recent(world).timeouts == ()
+    assert recent(world, tags=()) is None
 
 
-def test_expired_session_is_a_timeout_and_a_rebalance(node):
-    node.world.stable_group()
-    node.world.advance(SESSION_MS)
+def test_expired_session_is_a_timeout_and_a_rebalance(world):
+    world.stable_group()
+    world.advance(SESSION_MS)
 
-    [timeout] = recent(node).timeouts
+    [timeout] = recent(world).timeouts
 
     assert timeout.reason == "c at 10.0.0.1 was removed, because its session expired (session.timeout.ms=10000)"
-    assert recent(node).rebalances[0].is_departure
+    assert recent(world).rebalances[0].is_departure
 
 
-def test_member_that_does_not_join_again_is_a_timeout(node):
-    leader, busy = node.world.stable_group(2)
+def test_member_that_does_not_join_again_is_a_timeout(world):
+    leader, busy = world.stable_group(2)
     leader.join()
     for _ in range(REBALANCE_MS // 5000):
         busy.heartbeat()
-        node.world.advance(5000)
+        world.advance(5000)
 
-    [timeout] = recent(node).timeouts
+    [timeout] = recent(world).timeouts
 
     assert "max.poll.interval.ms" in timeout.reason
 
 
-def test_group_of_the_consumer_protocol_reports_each_new_epoch(node):
-    world = node.world
+def test_group_of_the_consumer_protocol_reports_each_new_epoch(world):
     first, second = (HeartbeatClient(world, name, "orders") for name in "ab")
     settle(first, second)
     world.set_topic("orders", 8)
@@ -59,7 +65,7 @@ def test_group_of_the_consumer_protocol_reports_each_new_epoch(node):
     second.leave()
     world.advance(60_000)
 
-    found = recent(node)
+    found = recent(world)
 
     assert [each.reason for each in found.rebalances] == [
         "c at 10.0.0.1 was removed, because its session expired",

@@ -5,14 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from support.groups.handler_node import NO_SUCH_ID, ORDERS_ID, HandlerNode
+from support.groups.requests import NO_SUCH_ID, ORDERS_ID, commit_request
 
-from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages.api_versions import ApiVersionsRequest
 from millstream.protocol.messages.committed_offsets import (
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
     OffsetDeleteRequest,
     OffsetDeleteRequestPartition,
     OffsetDeleteRequestTopic,
@@ -21,22 +18,28 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetFetchRequestTopic,
     OffsetFetchRequestTopics,
 )
+from millstream.protocol.messages.groups import ListGroupsRequest
 
 
-def commit_request(version: int, offset: int, *partitions: int, topic_id: bytes = ORDERS_ID) -> OffsetCommitRequest:
-    asked = OffsetCommitRequestTopic(
-        partitions=[OffsetCommitRequestPartition(partition_index=p, committed_offset=offset) for p in partitions]
-    )
-    if version >= 10:
-        asked.topic_id = topic_id
-    else:
-        asked.name = "orders" if topic_id == ORDERS_ID else "nothing"
-    return OffsetCommitRequest(group_id="g", topics=[asked])
+def committed(node):
+    _, offsets = fetched(9, node.call(fetch_request(9, everything=True), 9))
+    return {(name, index): offset for name, _, index, offset in offsets}
+
+
+def move_coordinator(node):
+    node.register(2)
+    node.offsets.change(replicas=[1, 2], isr=[1, 2], leader=2)
+
+
+def call_as(software, node, request, version):
+    client, (name, software_version) = node.connect(), software
+    client.call(ApiVersionsRequest(client_software_name=name, client_software_version=software_version), 3)
+    return client.call(request, version)
 
 
 @pytest.mark.parametrize("version", range(1, 11))
-def test_commit_returns_an_error_for_each_unknown_partition(node: HandlerNode, version: int) -> None:
-    response = node.send(ApiKey.OFFSET_COMMIT, version, commit_request(version, 7, 0, 2, 1, -1))
+def test_commit_returns_an_error_for_each_unknown_partition(node, version: int) -> None:
+    response = node.call(commit_request(7, 0, 2, 1, -1), version)
     (answered,) = response.topics
     assert (answered.name, answered.topic_id) == (("orders", bytes(16)) if version < 10 else ("", ORDERS_ID))
     assert [(p.partition_index, p.error_code) for p in answered.partitions] == [
@@ -45,15 +48,15 @@ def test_commit_returns_an_error_for_each_unknown_partition(node: HandlerNode, v
         (1, ErrorCode.NONE),
         (-1, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
     ]
-    assert node.world.committed() == {("orders", 0): 7, ("orders", 1): 7}
+    assert committed(node) == {("orders", 0): 7, ("orders", 1): 7}
 
 
 @pytest.mark.parametrize("version", range(1, 11))
-def test_commit_returns_an_error_for_an_unknown_topic(node: HandlerNode, version: int) -> None:
-    response = node.send(ApiKey.OFFSET_COMMIT, version, commit_request(version, 7, 0, topic_id=NO_SUCH_ID))
+def test_commit_returns_an_error_for_an_unknown_topic(node, version: int) -> None:
+    response = node.call(commit_request(7, 0, topic_id=NO_SUCH_ID), version)
     code = ErrorCode.UNKNOWN_TOPIC_ID if version >= 10 else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     assert response.topics[0].partitions[0].error_code == code
-    assert not node.world.shard.groups
+    assert not node.call(ListGroupsRequest(), 4).groups
 
 
 def fetch_request(version: int, *partitions: int, everything: bool = False) -> OffsetFetchRequest:
@@ -78,20 +81,20 @@ def fetched(version: int, response: Any) -> tuple[int, list[tuple[str, bytes, in
 
 
 @pytest.mark.parametrize("version", range(1, 11))
-def test_offset_fetch_works_in_every_version(node: HandlerNode, version: int) -> None:
-    node.world.commit(7, partitions=[1])
+def test_offset_fetch_works_in_every_version(node, version: int) -> None:
+    node.call(commit_request(7, 1), 9)
     name, topic_id = ("", ORDERS_ID) if version >= 10 else ("orders", bytes(16))
-    response = node.send(ApiKey.OFFSET_FETCH, version, fetch_request(version, 0, 1))
+    response = node.call(fetch_request(version, 0, 1), version)
     assert fetched(version, response) == (0, [(name, topic_id, 0, -1), (name, topic_id, 1, 7)])
     if version >= 2:
-        response = node.send(ApiKey.OFFSET_FETCH, version, fetch_request(version, everything=True))
+        response = node.call(fetch_request(version, everything=True), version)
         assert fetched(version, response) == (0, [(name, topic_id, 1, 7)])
 
 
 @pytest.mark.parametrize("version", range(1, 11))
-def test_failed_fetch_has_its_error_where_the_version_expects_it(node: HandlerNode, version: int) -> None:
-    node.world.coordinator.on_resigned(0)
-    response = node.send(ApiKey.OFFSET_FETCH, version, fetch_request(version, 0))
+def test_failed_fetch_has_its_error_where_the_version_expects_it(node, version: int) -> None:
+    move_coordinator(node)
+    response = node.call(fetch_request(version, 0), version)
     if version in (1, 3):
         (partition,) = response.topics[0].partitions
         assert (partition.error_code, partition.committed_offset) == (ErrorCode.NOT_COORDINATOR, -1)
@@ -100,7 +103,7 @@ def test_failed_fetch_has_its_error_where_the_version_expects_it(node: HandlerNo
         assert fetched(version, response) == (ErrorCode.NOT_COORDINATOR, [])
 
 
-LIBRDKAFKA = ("librdkafka", "2.0.2")
+LIBRDKAFKA, JAVA = ("librdkafka", "2.0.2"), ("apache-kafka-java", "4.3.1")
 
 
 @pytest.mark.parametrize("version", range(7, 11))
@@ -114,10 +117,10 @@ LIBRDKAFKA = ("librdkafka", "2.0.2")
     ],
 )
 def test_librdkafka_is_asked_to_repeat_its_fetch_beside_not_coordinator(node, version, software):
-    node.world.commit(7)
-    node.world.coordinator.on_resigned(0)
+    node.call(commit_request(7, 0), 9)
+    move_coordinator(node)
 
-    response = node.send(ApiKey.OFFSET_FETCH, version, fetch_request(version, 0, 1), software=software)
+    response = call_as(software, node, fetch_request(version, 0, 1), version)
 
     group = response if version < 8 else response.groups[0]
     assert group.error_code == ErrorCode.NOT_COORDINATOR
@@ -128,57 +131,56 @@ def test_librdkafka_is_asked_to_repeat_its_fetch_beside_not_coordinator(node, ve
 
 @pytest.mark.parametrize(
     ("version", "software", "everything"),
-    [(9, ("apache-kafka-java", "4.3.1"), False), (6, LIBRDKAFKA, False), (9, LIBRDKAFKA, True)],
+    [(9, JAVA, False), (6, LIBRDKAFKA, False), (9, LIBRDKAFKA, True)],
 )
 def test_other_fetches_get_only_not_coordinator(node, version, software, everything):
-    node.world.coordinator.on_resigned(0)
+    move_coordinator(node)
 
-    response = node.send(
-        ApiKey.OFFSET_FETCH, version, fetch_request(version, 0, everything=everything), software=software
-    )
+    response = call_as(software, node, fetch_request(version, 0, everything=everything), version)
 
     assert fetched(version, response) == (ErrorCode.NOT_COORDINATOR, [])
 
 
 def test_librdkafka_is_asked_to_repeat_its_fetch_while_the_coordinator_is_loading(node):
-    node.world.commit(7)
-    node.world.coordinator.on_resigned(0)
-    node.world.partition.hold()
-    node.world.partition.high_watermark = 0
-    node.world.coordinator.on_elected(node.world.partition, 7)
+    node.call(commit_request(7, 0), 9)
+    node.register(2)
+    node.offsets.change(replicas=[1, 2], isr=[1, 2])
+    node.send(commit_request(8, 0), 9)  # broker 2 does not fetch it
+    node.offsets.change(leader=2)
+    node.offsets.change(leader=1)
 
-    response = node.send(ApiKey.OFFSET_FETCH, 9, fetch_request(9, 0), software=LIBRDKAFKA)
+    response = call_as(LIBRDKAFKA, node, fetch_request(9, 0), 9)
 
     assert fetched(9, response) == (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, [("orders", bytes(16), 0, -1000)])
 
 
 def test_librdkafka_gets_the_offsets_from_the_coordinator(node):
-    node.world.commit(7)
+    node.call(commit_request(7, 0), 9)
 
-    response = node.send(ApiKey.OFFSET_FETCH, 9, fetch_request(9, 0), software=LIBRDKAFKA)
+    response = call_as(LIBRDKAFKA, node, fetch_request(9, 0), 9)
 
     assert fetched(9, response) == (ErrorCode.NONE, [("orders", bytes(16), 0, 7)])
 
 
-def test_fetch_returns_an_error_only_for_the_unknown_topic_id(node: HandlerNode) -> None:
-    node.world.commit(7)
+def test_fetch_returns_an_error_only_for_the_unknown_topic_id(node) -> None:
+    node.call(commit_request(7, 0), 9)
     topics = [
         OffsetFetchRequestTopics(topic_id=topic_id, partition_indexes=[0]) for topic_id in (NO_SUCH_ID, ORDERS_ID)
     ]
     request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id="g", topics=topics)])
-    (group,) = node.send(ApiKey.OFFSET_FETCH, 10, request).groups
+    (group,) = node.call(request, 10).groups
     answers = {topic.topic_id: topic.partitions[0] for topic in group.topics}
     assert answers[NO_SUCH_ID].error_code == ErrorCode.UNKNOWN_TOPIC_ID
     assert answers[ORDERS_ID].committed_offset == 7
 
 
-def test_offsets_of_many_groups_are_fetched_with_one_request(node: HandlerNode) -> None:
-    node.world.commit(7)
-    node.world.commit(8, group="h")
+def test_offsets_of_many_groups_are_fetched_with_one_request(node) -> None:
+    node.call(commit_request(7, 0), 9)
+    node.call(commit_request(8, 0, group="h"), 9)
     request = OffsetFetchRequest(
         groups=[OffsetFetchRequestGroup(group_id=group, topics=None) for group in ("h", "nobody", "g")]
     )
-    response = node.send(ApiKey.OFFSET_FETCH, 8, request)
+    response = node.call(request, 8)
     assert [(g.group_id, [t.partitions[0].committed_offset for t in g.topics]) for g in response.groups] == [
         ("h", [8]),
         ("nobody", []),
@@ -186,44 +188,44 @@ def test_offsets_of_many_groups_are_fetched_with_one_request(node: HandlerNode) 
     ]
 
 
-def test_offset_delete_returns_an_error_for_each_unknown_partition(node: HandlerNode) -> None:
-    node.world.commit(7)
+def test_offset_delete_returns_an_error_for_each_unknown_partition(node) -> None:
+    node.call(commit_request(7, 0), 9)
     asked = [
         OffsetDeleteRequestTopic(
             name=name, partitions=[OffsetDeleteRequestPartition(partition_index=index) for index in (5, 0)]
         )
         for name in ("orders", "nothing")
     ]
-    response = node.send(ApiKey.OFFSET_DELETE, 0, OffsetDeleteRequest(group_id="g", topics=asked))
+    response = node.call(OffsetDeleteRequest(group_id="g", topics=asked), 0)
     unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     assert [(t.name, [p.error_code for p in t.partitions]) for t in response.topics] == [
         ("orders", [unknown, ErrorCode.NONE]),
         ("nothing", [unknown, unknown]),
     ]
-    assert node.world.committed() == {}
-    refused = node.send(ApiKey.OFFSET_DELETE, 0, OffsetDeleteRequest(group_id="nobody", topics=asked))
+    assert committed(node) == {}
+    refused = node.call(OffsetDeleteRequest(group_id="nobody", topics=asked), 0)
     assert (refused.error_code, refused.topics) == (ErrorCode.GROUP_ID_NOT_FOUND, [])
 
 
-def test_last_offset_wins_when_a_commit_has_a_partition_twice(node: HandlerNode) -> None:
-    request = commit_request(9, 7, 0, 0)
+def test_last_offset_wins_when_a_commit_has_a_partition_twice(node) -> None:
+    request = commit_request(7, 0, 0)
     request.topics[0].partitions[1].committed_offset = 8
-    response = node.send(ApiKey.OFFSET_COMMIT, 9, request)
+    response = node.call(request, 9)
     assert [partition.error_code for partition in response.topics[0].partitions] == [ErrorCode.NONE] * 2
-    assert node.world.committed() == {("orders", 0): 8}
+    assert committed(node) == {("orders", 0): 8}
 
 
-def test_fetch_returns_each_partition_once_when_it_is_requested_repeatedly(node: HandlerNode) -> None:
+def test_fetch_returns_each_partition_once_when_it_is_requested_repeatedly(node) -> None:
     """Regression test: each answer contains the metadata of the commit, and a request of 4 KB got 960 MB."""
-    node.send(ApiKey.OFFSET_COMMIT, 9, commit_request(9, 7, 0, 1))
+    node.call(commit_request(7, 0, 1), 9)
     group = fetch_request(9, 0, 1, 1, 0).groups[0]
-    response = node.send(ApiKey.OFFSET_FETCH, 9, OffsetFetchRequest(groups=[group] * 1000))
+    response = node.call(OffsetFetchRequest(groups=[group] * 1000), 9)
     (answered,) = response.groups
     partitions = [partition for topic in answered.topics for partition in topic.partitions]
     assert [(partition.partition_index, partition.committed_offset) for partition in partitions] == [(0, 7), (1, 7)]
 
 
-def test_offsets_of_many_partitions_are_committed_and_deleted_in_parts(node: HandlerNode) -> None:
+def test_offsets_of_many_partitions_are_committed_and_deleted_in_parts(node) -> None:
     request = OffsetDeleteRequest(
         group_id="g",
         topics=[
@@ -232,7 +234,7 @@ def test_offsets_of_many_partitions_are_committed_and_deleted_in_parts(node: Han
             )
         ],
     )
-    node.send(ApiKey.OFFSET_COMMIT, 9, commit_request(9, 7, *range(2000)))
-    response = node.send(ApiKey.OFFSET_DELETE, 0, request)
+    node.call(commit_request(7, *range(2000)), 9)
+    response = node.call(request, 0)
     assert len(response.topics[0].partitions) == 2000
-    assert node.world.committed() == {}
+    assert committed(node) == {}

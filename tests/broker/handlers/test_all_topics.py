@@ -7,10 +7,7 @@ from collections.abc import Coroutine
 
 import pytest
 from support.network.served import Served, serve
-from support.processes.handler_call import services_of
-from support.processes.metadata_node import LISTENER, MetadataNode
 
-from millstream.broker.controller import NewTopic
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.all_topics import ANSWERS_MAX, PARTITIONS_MIN
@@ -35,12 +32,8 @@ from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 
 
-def create(node: MetadataNode, name: str, partitions: int = 1) -> None:
-    node.run(node.controller.create_topics([NewTopic(name, partitions, 1)]))
-
-
 def context_of(version: int, *, principal: str = "User:alice", host: str = "10.0.0.1") -> RequestContext:
-    return RequestContext(ApiKey.METADATA, version, 1, Session(LISTENER, host, principal=principal))
+    return RequestContext(ApiKey.METADATA, version, 1, Session("PLAINTEXT", host, principal=principal))
 
 
 def all_topics(version: int) -> MetadataRequest:
@@ -60,63 +53,61 @@ def names(response: EncodedResponse, version: int) -> list[str | None]:
 
 
 @pytest.mark.parametrize("version", range(14))
-def test_shared_response_has_the_same_bytes_as_an_own_one(version: int) -> None:
-    with MetadataNode() as node:
-        create(node, "small")
-        create(node, "large", PARTITIONS_MIN)
-        services, context = services_of(node), context_of(version)
-        own = finish(_answer(services, context, all_topics(version), {}))
-        assert node.run(respond(services, context)).body == encode(own, version)
+def test_shared_response_has_the_same_bytes_as_an_own_one(node, version: int) -> None:
+    node.create_elsewhere("small", 1)
+    node.create_elsewhere("large", PARTITIONS_MIN)
+    services, context = node.services, context_of(version)
+    own = finish(_answer(services, context, all_topics(version), {}))
+    assert node.finish(respond(services, context)).body == encode(own, version)
 
 
-def test_concurrent_clients_get_one_response_until_the_metadata_changes() -> None:
-    with MetadataNode() as node:
-        create(node, "large", PARTITIONS_MIN)
-        services = services_of(node)
+def test_concurrent_clients_get_one_response_until_the_metadata_changes(node) -> None:
+    node.create_elsewhere("large", PARTITIONS_MIN)
+    services = node.services
 
-        async def storm() -> list[EncodedResponse]:
-            return await asyncio.gather(*[respond(services, context_of(12)) for _ in range(20)])
+    async def storm() -> list[EncodedResponse]:
+        return await asyncio.gather(*[respond(services, context_of(12)) for _ in range(20)])
 
-        assert len({id(response.body) for response in node.run(storm())}) == 1
-        create(node, "later")
-        assert len({id(response.body) for response in node.run(storm())}) == 1
-        assert names(node.run(respond(services, context_of(12))), 12) == ["large", "later"]
+    assert len({id(response.body) for response in node.finish(storm())}) == 1
+    node.create_elsewhere("later", 1)
+    assert len({id(response.body) for response in node.finish(storm())}) == 1
+    assert names(node.finish(respond(services, context_of(12))), 12) == ["large", "later"]
 
 
-def test_number_of_kept_responses_is_limited() -> None:
-    with MetadataNode() as node:
-        create(node, "large", PARTITIONS_MIN)
-        services = services_of(node)
-        for version in range(14):
-            node.run(respond(services, context_of(version)))
-        assert len(services.all_topics._answers) == ANSWERS_MAX
+def test_number_of_kept_responses_is_limited(scripted_node) -> None:
+    node = scripted_node(peers=())
+    node.create_elsewhere("large", PARTITIONS_MIN)
+    services = node.services
+    for version in range(14):
+        node.finish(respond(services, context_of(version)))
+    assert len(services.all_topics._answers) == ANSWERS_MAX
 
 
 def allow(principal: str, topic: str, host: str = "*") -> Acl:
     return Acl(Resource.TOPIC, PatternType.LITERAL, topic, principal, host, Operation.DESCRIBE, AclEffect.ALLOW)
 
 
-def test_clients_share_a_response_only_if_they_have_the_same_permissions() -> None:
-    with MetadataNode() as node:
-        create(node, "large", PARTITIONS_MIN)
-        create(node, "secret")
-        services = services_of(node)
-        services.authorizer = authorizer = Authorizer(AuditLog(SystemClock()))
-        authorizer.update(frozenset([allow("User:alice", "large"), allow("User:bob", "secret")]))
-        alice = node.run(respond(services, context_of(12)))
-        assert names(alice, 12) == ["large"]
-        assert names(node.run(respond(services, context_of(12, principal="User:bob"))), 12) == ["secret"]
-        assert node.run(respond(services, context_of(12, host="10.0.0.2"))).body is alice.body
+def test_clients_share_a_response_only_if_they_have_the_same_permissions(scripted_node) -> None:
+    node = scripted_node(peers=())
+    node.create_elsewhere("large", PARTITIONS_MIN)
+    node.create_elsewhere("secret", 1)
+    services = node.services
+    services.authorizer = authorizer = Authorizer(AuditLog(SystemClock()))
+    authorizer.update(frozenset([allow("User:alice", "large"), allow("User:bob", "secret")]))
+    alice = node.finish(respond(services, context_of(12)))
+    assert names(alice, 12) == ["large"]
+    assert names(node.finish(respond(services, context_of(12, principal="User:bob"))), 12) == ["secret"]
+    assert node.finish(respond(services, context_of(12, host="10.0.0.2"))).body is alice.body
 
 
-def test_hosts_get_different_responses_when_a_permission_names_one() -> None:
-    with MetadataNode() as node:
-        create(node, "large", PARTITIONS_MIN)
-        services = services_of(node)
-        services.authorizer = authorizer = Authorizer(AuditLog(SystemClock()))
-        authorizer.update(frozenset([allow("User:alice", "large", host="10.0.0.1")]))
-        assert names(node.run(respond(services, context_of(12, host="10.0.0.1"))), 12) == ["large"]
-        assert names(node.run(respond(services, context_of(12, host="10.0.0.2"))), 12) == []
+def test_hosts_get_different_responses_when_a_permission_names_one(scripted_node) -> None:
+    node = scripted_node(peers=())
+    node.create_elsewhere("large", PARTITIONS_MIN)
+    services = node.services
+    services.authorizer = authorizer = Authorizer(AuditLog(SystemClock()))
+    authorizer.update(frozenset([allow("User:alice", "large", host="10.0.0.1")]))
+    assert names(node.finish(respond(services, context_of(12, host="10.0.0.1"))), 12) == ["large"]
+    assert names(node.finish(respond(services, context_of(12, host="10.0.0.2"))), 12) == []
 
 
 class SharedResponse(Served):

@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
-from support.processes.handler_call import call
-from support.processes.metadata_node import MetadataNode, registration
+from support.scripted.node import PUBLISHED_SETTINGS
 
-from millstream.broker.handlers import alter_configs, describe_configs, incremental_alter_configs, list_config_resources
 from millstream.protocol import ErrorCode
 from millstream.protocol.messages.configs import (
     AlterableConfig,
@@ -29,15 +25,13 @@ SET, DELETE, APPEND = 0, 1, 2
 
 
 @pytest.fixture
-def node() -> Iterator[MetadataNode]:
-    with MetadataNode(settings={"log.retention.hours": "1"}) as running:
-        running.propose(registration(1))
-        running.run(running.auto_create_topic("orders"))
-        yield running
+def node(node):
+    node.finish(node.services.controller.auto_create_topics(["orders"], None))
+    return node
 
 
 def describe(
-    node: MetadataNode, kind: int, name: str, *keys: str, version: int = 4, synonyms: bool = True, docs: bool = False
+    node, kind: int, name: str, *keys: str, version: int = 4, synonyms: bool = True, docs: bool = False
 ) -> DescribeConfigsResult:
     request = DescribeConfigsRequest(
         resources=[
@@ -48,12 +42,12 @@ def describe(
         request.include_synonyms = synonyms
     if version >= 3:
         request.include_documentation = docs
-    (result,) = call(node, describe_configs.handle, request, version=version).results
+    (result,) = node.call(request, version=version).results
     return result
 
 
 def alter(
-    node: MetadataNode, kind: int, name: str, *changes: tuple[str, int, str | None], validate_only: bool = False
+    node, kind: int, name: str, *changes: tuple[str, int, str | None], validate_only: bool = False
 ) -> AlterConfigsResourceResponse:
     request = IncrementalAlterConfigsRequest(
         resources=[
@@ -65,11 +59,15 @@ def alter(
         ],
         validate_only=validate_only,
     )
-    (response,) = call(node, incremental_alter_configs.handle, request, version=1).responses
+    (response,) = node.call(request, version=1).responses
     return response
 
 
-def test_topic_setting_is_described_with_value_source_synonyms_and_type(node: MetadataNode) -> None:
+def changed_resources(node):
+    return node.image.configs.keys() - {PUBLISHED_SETTINGS}
+
+
+def test_topic_setting_is_described_with_value_source_synonyms_and_type(node) -> None:
     assert alter(node, TOPIC, "orders", ("retention.ms", SET, "5")).error_code == ErrorCode.NONE
 
     (config,) = describe(node, TOPIC, "orders", "retention.ms", docs=True).configs
@@ -82,14 +80,14 @@ def test_topic_setting_is_described_with_value_source_synonyms_and_type(node: Me
     assert not config.read_only
 
 
-def test_synonyms_and_documentation_are_omitted_when_not_requested(node: MetadataNode) -> None:
+def test_synonyms_and_documentation_are_omitted_when_not_requested(node) -> None:
     (config,) = describe(node, TOPIC, "orders", "retention.ms", synonyms=False).configs
     assert config.synonyms == []
     assert config.documentation is None
 
 
 @pytest.mark.parametrize("version", range(5))
-def test_every_version_marks_default_values(node: MetadataNode, version: int) -> None:
+def test_every_version_marks_default_values(node, version: int) -> None:
     alter(node, TOPIC, "orders", ("flush.ms", SET, "5"))
 
     configs = {config.name: config for config in describe(node, TOPIC, "orders", version=version).configs}
@@ -103,7 +101,7 @@ def test_every_version_marks_default_values(node: MetadataNode, version: int) ->
         assert configs["segment.ms"].config_source == 5
 
 
-def test_broker_describes_only_its_own_settings(node: MetadataNode) -> None:
+def test_broker_describes_only_its_own_settings(node) -> None:
     (config,) = describe(node, BROKER, "1", "num.partitions").configs
     assert (config.value, config.config_source, config.read_only) == ("1", 5, True)
     assert describe(node, BROKER, "7").error_code == ErrorCode.INVALID_REQUEST
@@ -119,7 +117,7 @@ def test_broker_describes_only_its_own_settings(node: MetadataNode) -> None:
     ],
 )
 def test_request_is_refused_when_the_resource_is_unknown_or_has_no_settings(
-    node: MetadataNode, kind: int, name: str, code: ErrorCode
+    node, kind: int, name: str, code: ErrorCode
 ) -> None:
     result = describe(node, kind, name)
     assert (result.error_code, result.configs) == (code, [])
@@ -128,12 +126,12 @@ def test_request_is_refused_when_the_resource_is_unknown_or_has_no_settings(
     assert response.error_code == code
 
 
-def test_invalid_topic_name_is_refused_with_kafkas_error_codes(node: MetadataNode) -> None:
+def test_invalid_topic_name_is_refused_with_kafkas_error_codes(node) -> None:
     assert {describe(node, TOPIC, name).error_code for name in ("", "no name")} == {ErrorCode.INVALID_TOPIC_EXCEPTION}
     assert alter(node, TOPIC, "", ("retention.ms", SET, "5")).error_code == ErrorCode.INVALID_REQUEST
 
 
-def test_cluster_wide_setting_applies_to_topics_that_do_not_set_it(node: MetadataNode) -> None:
+def test_cluster_wide_setting_applies_to_topics_that_do_not_set_it(node) -> None:
     assert alter(node, BROKER, "", ("log.retention.ms", SET, "6")).error_code == ErrorCode.NONE
 
     (config,) = describe(node, TOPIC, "orders", "retention.ms").configs
@@ -148,14 +146,16 @@ def test_cluster_wide_setting_applies_to_topics_that_do_not_set_it(node: Metadat
     assert (config.value, config.config_source) == ("7", 2)
 
 
-def test_changed_settings_survive_a_restart(node: MetadataNode) -> None:
+def test_changed_settings_survive_a_restart(node) -> None:
     alter(node, TOPIC, "orders", ("retention.ms", SET, "5"), ("cleanup.policy", APPEND, "compact"))
     node.restart()
     values = {config.name: config.value for config in describe(node, TOPIC, "orders").configs}
     assert (values["retention.ms"], values["cleanup.policy"]) == ("5", "delete,compact")
 
 
-def test_setting_returns_to_its_default_when_it_is_deleted(node: MetadataNode) -> None:
+def test_setting_returns_to_its_default_when_it_is_deleted(scripted_node) -> None:
+    node = scripted_node({"log.retention.hours": "1"}, peers=())
+    node.create("orders", replicas=[1])
     alter(node, TOPIC, "orders", ("retention.ms", SET, "5"))
     alter(node, TOPIC, "orders", ("retention.ms", DELETE, None))
     (config,) = describe(node, TOPIC, "orders", "retention.ms").configs
@@ -166,9 +166,9 @@ def test_setting_returns_to_its_default_when_it_is_deleted(node: MetadataNode) -
     ("kind", "name"), [(TOPIC, "orders"), (BROKER, "1"), (BROKER, ""), (GROUP, "billing"), (CLIENT_METRICS, "latency")]
 )
 @pytest.mark.parametrize("key", ["no.such.name", "num.partitions", "listener.name.a.no.such.name"])
-def test_removing_a_setting_that_is_not_set_succeeds(node: MetadataNode, kind: int, name: str, key: str) -> None:
+def test_removing_a_setting_that_is_not_set_succeeds(node, kind: int, name: str, key: str) -> None:
     assert alter(node, kind, name, (key, DELETE, None)).error_code == ErrorCode.NONE
-    assert node.image.configs == {}
+    assert changed_resources(node) == set()
 
 
 @pytest.mark.parametrize("broker", ["1", ""])
@@ -186,7 +186,7 @@ def test_removing_a_setting_that_is_not_set_succeeds(node: MetadataNode, kind: i
     ],
 )
 def test_throttles_and_settings_of_listeners_are_described_while_they_are_set(
-    node: MetadataNode, broker: str, key: str, value: str, shown: str | None
+    node, broker: str, key: str, value: str, shown: str | None
 ) -> None:
     assert alter(node, BROKER, broker, (key, SET, value)).error_code == ErrorCode.NONE
 
@@ -210,25 +210,25 @@ def test_throttles_and_settings_of_listeners_are_described_while_they_are_set(
         "listener.name.inside.num.network.threads",
     ],
 )
-def test_earlier_releases_do_not_see_the_settings_on_which_they_fail(node: MetadataNode, broker: str, key: str) -> None:
+def test_earlier_releases_do_not_see_the_settings_on_which_they_fail(node, broker: str, key: str) -> None:
     assert alter(node, BROKER, broker, (key, SET, "100000"), ("log.retention.ms", SET, "5")).error_code == 0
 
     assert node.image.configs[BROKER, broker] == {"log.retention.ms": "5"}
     assert [entry.value for entry in describe(node, BROKER, broker, key).configs] == ["100000"]
 
     reset = AlterConfigsRequest(resources=[ReplacingResource(resource_type=BROKER, resource_name=broker)])
-    call(node, alter_configs.handle, reset, version=2)
+    node.call(reset, version=2)
     assert node.image.resource_configs(BROKER, broker) == {}
 
 
-def test_internal_setting_of_a_topic_is_described_while_it_is_set(node: MetadataNode) -> None:
+def test_internal_setting_of_a_topic_is_described_while_it_is_set(node) -> None:
     key = "internal.segment.bytes"
     assert describe(node, TOPIC, "orders", key).configs == []
     alter(node, TOPIC, "orders", (key, SET, "1000"))
     assert [entry.value for entry in describe(node, TOPIC, "orders", key).configs] == ["1000"]
 
 
-def test_settings_do_not_change_when_the_request_only_validates(node: MetadataNode) -> None:
+def test_settings_do_not_change_when_the_request_only_validates(node) -> None:
     assert alter(node, TOPIC, "orders", ("retention.ms", SET, "5"), validate_only=True).error_code == ErrorCode.NONE
     assert node.image.topic_configs("orders") == {}
 
@@ -248,15 +248,15 @@ def test_settings_do_not_change_when_the_request_only_validates(node: MetadataNo
     ],
 )
 def test_invalid_setting_is_refused_with_kafkas_error_code_and_a_message(
-    node: MetadataNode, kind: int, name: str, key: str, value: str, code: ErrorCode
+    node, kind: int, name: str, key: str, value: str, code: ErrorCode
 ) -> None:
     response = alter(node, kind, name, (key, SET, value))
     assert (response.error_code, response.resource_type, response.resource_name) == (code, kind, name)
     assert key in (response.error_message or "")
-    assert node.image.configs == {}
+    assert changed_resources(node) == set()
 
 
-def test_valid_resources_are_changed_when_another_one_is_invalid(node: MetadataNode) -> None:
+def test_valid_resources_are_changed_when_another_one_is_invalid(node) -> None:
     request = IncrementalAlterConfigsRequest(
         resources=[
             AlterConfigsResource(
@@ -267,7 +267,7 @@ def test_valid_resources_are_changed_when_another_one_is_invalid(node: MetadataN
             for name in ("orders", "payments")
         ]
     )
-    responses = call(node, incremental_alter_configs.handle, request, version=1).responses
+    responses = node.call(request, version=1).responses
     assert [response.error_code for response in responses] == [
         ErrorCode.NONE,
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -275,20 +275,20 @@ def test_valid_resources_are_changed_when_another_one_is_invalid(node: MetadataN
     assert node.image.topic_configs("orders") == {"retention.ms": "5"}
 
 
-def test_resource_is_refused_when_it_is_named_twice(node: MetadataNode) -> None:
+def test_resource_is_refused_when_it_is_named_twice(node) -> None:
     resource = AlterConfigsResource(
         resource_type=TOPIC,
         resource_name="orders",
         configs=[AlterableConfig(name="retention.ms", config_operation=SET, value="5")],
     )
     request = IncrementalAlterConfigsRequest(resources=[resource, resource])
-    responses = call(node, incremental_alter_configs.handle, request, version=1).responses
+    responses = node.call(request, version=1).responses
     assert [response.error_code for response in responses] == [ErrorCode.INVALID_REQUEST] * 2
-    assert node.image.configs == {}
+    assert changed_resources(node) == set()
 
 
 @pytest.mark.parametrize("version", range(3))
-def test_alter_configs_resets_settings_that_it_does_not_name(node: MetadataNode, version: int) -> None:
+def test_alter_configs_resets_settings_that_it_does_not_name(node, version: int) -> None:
     alter(node, TOPIC, "orders", ("retention.ms", SET, "5"), ("flush.ms", SET, "5"))
     request = AlterConfigsRequest(
         resources=[
@@ -300,13 +300,13 @@ def test_alter_configs_resets_settings_that_it_does_not_name(node: MetadataNode,
         ]
     )
 
-    (response,) = call(node, alter_configs.handle, request, version=version).responses
+    (response,) = node.call(request, version=version).responses
 
     assert response.error_code == ErrorCode.NONE
     assert node.image.topic_configs("orders") == {"flush.ms": "6"}
 
 
-def test_log_level_of_a_logger_is_described_changed_and_reset(node: MetadataNode) -> None:
+def test_log_level_of_a_logger_is_described_changed_and_reset(node) -> None:
     before = {config.name: config.value for config in describe(node, LOGGER, "1").configs}
     name = next(name for name in before if name.startswith("millstream.broker."))
 
@@ -319,10 +319,10 @@ def test_log_level_of_a_logger_is_described_changed_and_reset(node: MetadataNode
     assert config.value == before[name]
 
 
-def test_config_resources_are_listed_by_type(node: MetadataNode) -> None:
+def test_config_resources_are_listed_by_type(node) -> None:
     def listed(*kinds: int) -> list[tuple[int, str]]:
         request = ListConfigResourcesRequest(resource_types=list(kinds))
-        answer = call(node, list_config_resources.handle, request, version=1)
+        answer = node.call(request, version=1)
         assert answer.error_code == ErrorCode.NONE
         return [(resource.resource_type, resource.resource_name) for resource in answer.config_resources]
 
@@ -331,14 +331,14 @@ def test_config_resources_are_listed_by_type(node: MetadataNode) -> None:
     assert listed(CLIENT_METRICS, GROUP) == []
 
 
-def test_list_config_resources_is_refused_when_the_type_is_unknown(node: MetadataNode) -> None:
-    answer = call(node, list_config_resources.handle, ListConfigResourcesRequest(resource_types=[99]), version=1)
+def test_list_config_resources_is_refused_when_the_type_is_unknown(node) -> None:
+    answer = node.call(ListConfigResourcesRequest(resource_types=[99]), version=1)
     assert answer.error_code == ErrorCode.UNSUPPORTED_VERSION
 
 
-def test_list_config_resources_v0_lists_only_client_metrics(node: MetadataNode) -> None:
+def test_list_config_resources_v0_lists_only_client_metrics(node) -> None:
     def listed() -> list[str]:
-        answer = call(node, list_config_resources.handle, ListConfigResourcesRequest(), version=0)
+        answer = node.call(ListConfigResourcesRequest(), version=0)
         assert answer.error_code == ErrorCode.NONE
         return [resource.resource_name for resource in answer.config_resources]
 
@@ -349,10 +349,10 @@ def test_list_config_resources_v0_lists_only_client_metrics(node: MetadataNode) 
     assert listed() == []
 
 
-def test_group_is_listed_and_described_while_it_has_settings(node: MetadataNode) -> None:
+def test_group_is_listed_and_described_while_it_has_settings(node) -> None:
     def listed() -> list[str]:
         request = ListConfigResourcesRequest(resource_types=[GROUP])
-        answer = call(node, list_config_resources.handle, request, version=1)
+        answer = node.call(request, version=1)
         return [resource.resource_name for resource in answer.config_resources]
 
     name = "consumer.session.timeout.ms"
@@ -361,13 +361,13 @@ def test_group_is_listed_and_described_while_it_has_settings(node: MetadataNode)
     assert (config.value, config.config_source, listed()) == ("50000", 8, ["billing"])
 
     request = AlterConfigsRequest(resources=[ReplacingResource(resource_type=GROUP, resource_name="billing")])
-    (response,) = call(node, alter_configs.handle, request, version=2).responses
+    (response,) = node.call(request, version=2).responses
     assert response.error_code == ErrorCode.NONE
     (config,) = describe(node, GROUP, "billing", name).configs
     assert (config.value, config.config_source, listed()) == ("45000", 5, [])
 
 
-def test_subscription_to_client_metrics_is_described_with_its_defaults(node: MetadataNode) -> None:
+def test_subscription_to_client_metrics_is_described_with_its_defaults(node) -> None:
     alter(node, CLIENT_METRICS, "latency", ("metrics", SET, "a,b"), ("match", SET, "client_id=x.*"))
     configs = {
         each.name: (each.value, each.config_source) for each in describe(node, CLIENT_METRICS, "latency").configs
@@ -386,7 +386,5 @@ def test_subscription_to_client_metrics_is_described_with_its_defaults(node: Met
         ("match", "client_id=(", ErrorCode.INVALID_CONFIG),
     ],
 )
-def test_invalid_subscription_to_client_metrics_is_refused(
-    node: MetadataNode, setting: str, value: str, code: ErrorCode
-) -> None:
+def test_invalid_subscription_to_client_metrics_is_refused(node, setting: str, value: str, code: ErrorCode) -> None:
     assert alter(node, CLIENT_METRICS, "latency", (setting, SET, value)).error_code == code

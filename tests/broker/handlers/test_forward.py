@@ -5,8 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from support.processes.handler_call import services_of
-from support.processes.metadata_node import LISTENER, MetadataNode
 
 from millstream.broker.cluster import Forwarder
 from millstream.broker.handler_support.access import require
@@ -27,8 +25,8 @@ class Controller:
 
     The forwarding node connects as `sender`. With `super_users`, the controller has an authorizer."""
 
-    def __init__(self, node: MetadataNode, *, sender: str = NODE, super_users: tuple[str, ...] = ()) -> None:
-        self.services = services_of(node)
+    def __init__(self, node, *, sender: str = NODE, super_users: tuple[str, ...] = ()) -> None:
+        self.services = node.services
         self.sender = sender
         if super_users:
             self.services.authorizer = Authorizer(AuditLog(SystemClock()), super_users=super_users)
@@ -48,41 +46,40 @@ class Controller:
         pass
 
 
-@pytest.mark.parametrize("session", [Session(LISTENER, "10.0.0.9", "billing", "User:alice"), internal_session(2)])
-def test_forwarded_request_has_the_client_of_the_original_one(session: Session) -> None:
-    with MetadataNode() as node:
-        controller = Controller(node)
-        forwarder = Forwarder(controller, controller)  # type: ignore[arg-type]
-        context = RequestContext(ApiKey.UNREGISTER_BROKER, 0, 1, session)
-        node.run(forwarder.forward(context, UnregisterBrokerRequest(), UnregisterBrokerResponse, timeout_ms=1000))
+@pytest.mark.parametrize("session", [Session("PLAINTEXT", "10.0.0.9", "billing", "User:alice"), internal_session(2)])
+def test_forwarded_request_has_the_client_of_the_original_one(node, session: Session) -> None:
+    controller = Controller(node)
+    forwarder = Forwarder(controller, controller)  # type: ignore[arg-type]
+    context = RequestContext(ApiKey.UNREGISTER_BROKER, 0, 1, session)
+    node.finish(forwarder.forward(context, UnregisterBrokerRequest(), UnregisterBrokerResponse, timeout_ms=1000))
     (received,) = controller.sessions
     assert (received.client_id, received.client_host) == (session.client_id, session.client_host)
     assert received.is_internal == session.is_internal
     assert received.principal == ("" if session.is_internal else "User:alice")
 
 
-def test_forwarded_request_is_authorised_as_that_of_its_client() -> None:
-    with MetadataNode() as node:
-        controller = Controller(node, super_users=(NODE, "User:admin"))
-        forwarder = Forwarder(controller, controller)  # type: ignore[arg-type]
+def test_forwarded_request_is_authorised_as_that_of_its_client(scripted_node) -> None:
+    node = scripted_node(peers=())
+    controller = Controller(node, super_users=(NODE, "User:admin"))
+    forwarder = Forwarder(controller, controller)  # type: ignore[arg-type]
 
-        def forwarded(principal: str) -> int:
-            context = RequestContext(ApiKey.UNREGISTER_BROKER, 0, 1, Session(LISTENER, "10.0.0.9", "", principal))
-            answering = forwarder.forward(context, UnregisterBrokerRequest(), UnregisterBrokerResponse, timeout_ms=1000)
-            return node.run(answering).error_code
+    def forwarded(principal: str) -> int:
+        context = RequestContext(ApiKey.UNREGISTER_BROKER, 0, 1, Session("PLAINTEXT", "10.0.0.9", "", principal))
+        answering = forwarder.forward(context, UnregisterBrokerRequest(), UnregisterBrokerResponse, timeout_ms=1000)
+        return node.finish(answering).error_code
 
-        assert forwarded("User:admin") == ErrorCode.NONE
-        assert forwarded("User:alice") == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+    assert forwarded("User:admin") == ErrorCode.NONE
+    assert forwarded("User:alice") == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
     (received,) = controller.sessions
     assert received.principal == "User:admin"
 
 
-def test_client_cannot_forward_a_request_as_another_principal() -> None:
-    with MetadataNode() as node:
-        controller = Controller(node, sender="User:alice", super_users=("User:admin",))
-        forwarder = Forwarder(controller, controller)  # type: ignore[arg-type]
-        context = RequestContext(ApiKey.UNREGISTER_BROKER, 0, 1, Session(LISTENER, "10.0.0.9", "", "User:admin"))
-        with pytest.raises(KafkaError) as refused:
-            node.run(forwarder.forward(context, UnregisterBrokerRequest(), UnregisterBrokerResponse, timeout_ms=1000))
+def test_client_cannot_forward_a_request_as_another_principal(scripted_node) -> None:
+    node = scripted_node(peers=())
+    controller = Controller(node, sender="User:alice", super_users=("User:admin",))
+    forwarder = Forwarder(controller, controller)  # type: ignore[arg-type]
+    context = RequestContext(ApiKey.UNREGISTER_BROKER, 0, 1, Session("PLAINTEXT", "10.0.0.9", "", "User:admin"))
+    with pytest.raises(KafkaError) as refused:
+        node.finish(forwarder.forward(context, UnregisterBrokerRequest(), UnregisterBrokerResponse, timeout_ms=1000))
     assert refused.value.code is ErrorCode.CLUSTER_AUTHORIZATION_FAILED
     assert not controller.sessions

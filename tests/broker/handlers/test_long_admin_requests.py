@@ -10,10 +10,7 @@ from types import FrameType
 from typing import Any
 
 import pytest
-from support.processes.handler_call import services_of
-from support.processes.metadata_node import LISTENER, MetadataNode
 
-from millstream.broker.controller import NewTopic
 from millstream.broker.event_loop.slices import SLICE_MS
 from millstream.broker.handlers import (
     create_partitions,
@@ -83,46 +80,43 @@ async def most_calls_in_one_iteration(work: Coroutine[Any, Any, object]) -> int:
     ],
     ids=lambda value: value.__name__.split(".")[-1] if hasattr(value, "__name__") else "",
 )
-def test_event_loop_is_not_blocked_while_thousands_of_topics_are_changed(handler: Any, request_: Request) -> None:
+def test_event_loop_is_not_blocked_while_thousands_of_topics_are_changed(scripted_node, handler, request_):
     # The clock advances at each call, so that a slice ends after one or two steps.
-    with MetadataNode(now_ms=itertools.count(step=SLICE_MS - 1).__next__) as node:
-        context = RequestContext(0, 6, 1, Session(LISTENER, "127.0.0.1"))
-        calls = node.run(most_calls_in_one_iteration(handler.handle(services_of(node), context, request_)))
-        assert calls < CALLS_MAX
+    node = scripted_node(peers=(), working_ms=itertools.count(step=SLICE_MS - 1).__next__)
+    context = RequestContext(0, 6, 1, Session("PLAINTEXT", "127.0.0.1"))
+    calls = node.finish(most_calls_in_one_iteration(handler.handle(node.services, context, request_)))
+    assert calls < CALLS_MAX
 
 
-def test_event_loop_is_not_blocked_while_all_topics_are_described() -> None:
-    with MetadataNode(now_ms=itertools.count(step=SLICE_MS - 1).__next__) as node:
+def test_event_loop_is_not_blocked_while_all_topics_are_described(scripted_node):
+    node = scripted_node(peers=(), working_ms=itertools.count(step=SLICE_MS - 1).__next__)
+    node.create_elsewhere("large", 2 * COUNT // 3)
+    node.world.run_until(lambda: "large" in node.image.topics_by_name, within_s=10)
 
-        async def scenario() -> int:
-            await node.controller.create_topics([NewTopic("large", 2 * COUNT // 3, 1)])
-            context = RequestContext(3, 12, 1, Session(LISTENER, "127.0.0.1"))
-            answer = metadata.handle(services_of(node), context, MetadataRequest(topics=None))
-            assert isinstance(answer, Coroutine), "the response needs more than one slice"
-            return await most_calls_in_one_iteration(answer)
+    async def scenario() -> int:
+        context = RequestContext(3, 12, 1, Session("PLAINTEXT", "127.0.0.1"))
+        answer = metadata.handle(node.services, context, MetadataRequest(topics=None))
+        assert isinstance(answer, Coroutine), "the response needs more than one slice"
+        return await most_calls_in_one_iteration(answer)
 
-        assert node.run(scenario()) < CALLS_MAX
+    assert node.finish(scenario()) < CALLS_MAX
 
 
 @pytest.mark.parametrize("handler", [create_topics, create_partitions])
-def test_request_is_refused_when_it_names_too_many_topics(handler: Any) -> None:
+def test_request_is_refused_when_it_names_too_many_topics(node, handler: Any) -> None:
     names = [f"topic-{number}" for number in range(10_001)]
     request: Request = CreateTopicsRequest(topics=[CreatableTopic(name=name) for name in names])
     if handler is create_partitions:
         request = CreatePartitionsRequest(topics=[CreatePartitionsTopic(name=name) for name in names])
-    with MetadataNode() as node:
-        context = RequestContext(0, 2, 1, Session(LISTENER, "127.0.0.1"))
-        response = node.run(handler.handle(services_of(node), context, request))
-        answers = response.topics if handler is create_topics else response.results
-        assert [answer.name for answer in answers] == names
-        assert {answer.error_code for answer in answers} == {ErrorCode.POLICY_VIOLATION}
+    response = node.call(request, 2)
+    answers = response.topics if handler is create_topics else response.results
+    assert [answer.name for answer in answers] == names
+    assert {answer.error_code for answer in answers} == {ErrorCode.POLICY_VIOLATION}
 
 
-def test_resource_is_refused_when_the_request_changes_too_many_settings() -> None:
+def test_resource_is_refused_when_the_request_changes_too_many_settings(node) -> None:
     configs = [AlterableConfig(name=name, value="1") for name in NAMES]
     resource = AlterConfigsResource(resource_type=2, resource_name="orders", configs=configs)
-    with MetadataNode() as node:
-        context = RequestContext(44, 1, 1, Session(LISTENER, "127.0.0.1"))
-        request = IncrementalAlterConfigsRequest(resources=[resource])
-        (answer,) = node.run(incremental_alter_configs.handle(services_of(node), context, request)).responses
-        assert answer.error_message == "a request may change at most 5000 settings of a resource"
+    request = IncrementalAlterConfigsRequest(resources=[resource])
+    (answer,) = node.call(request, 1).responses
+    assert answer.error_message == "a request may change at most 5000 settings of a resource"

@@ -8,16 +8,13 @@ from typing import Any
 
 import pytest
 from support.garbage import only_new_objects
-from support.groups.handler_node import HandlerNode
-from support.processes.handler_call import call, services_of
 from support.processes.images import TOPIC, cluster_of
-from support.processes.metadata_node import MetadataNode
 
 from millstream.broker.controller import Reassignment
 from millstream.broker.controller.elect_leaders import decide_elections
 from millstream.broker.controller.reassignment import decide_reassignments
-from millstream.broker.handlers import create_partitions, create_topics, delete_topics, incremental_alter_configs
-from millstream.protocol.api_keys import ApiKey
+from millstream.broker.metadata import CONSUMER_OFFSETS
+from millstream.protocol import ErrorCode
 from millstream.protocol.messages.configs import AlterConfigsResource, IncrementalAlterConfigsRequest
 from millstream.protocol.messages.groups import HeartbeatRequest
 from millstream.protocol.messages.topics import (
@@ -59,17 +56,12 @@ def test_refused_partition_leaves_no_reference_cycle(decide: Callable[[Any], obj
 
 
 @pytest.mark.parametrize(
-    ("handle", "request_", "version"),
+    ("request_", "version"),
     [
-        (create_topics.handle, CreateTopicsRequest(topics=[CreatableTopic(name=n) for n in NAMES]), 4),
-        (delete_topics.handle, DeleteTopicsRequest(topic_names=NAMES), 5),
+        (CreateTopicsRequest(topics=[CreatableTopic(name=n) for n in NAMES]), 4),
+        (DeleteTopicsRequest(topic_names=NAMES), 5),
+        (CreatePartitionsRequest(topics=[CreatePartitionsTopic(name=n, count=2, assignments=None) for n in NAMES]), 3),
         (
-            create_partitions.handle,
-            CreatePartitionsRequest(topics=[CreatePartitionsTopic(name=n, count=2, assignments=None) for n in NAMES]),
-            3,
-        ),
-        (
-            incremental_alter_configs.handle,
             IncrementalAlterConfigsRequest(
                 resources=[AlterConfigsResource(resource_type=2, resource_name=n) for n in NAMES]
             ),
@@ -77,19 +69,14 @@ def test_refused_partition_leaves_no_reference_cycle(decide: Callable[[Any], obj
         ),
     ],
 )
-def test_refused_topic_leaves_no_reference_cycle(handle: Callable[..., Any], request_: Any, version: int) -> None:
-    with MetadataNode() as node:
-        cycles = objects_in_cycles(lambda: call(node, handle, request_, version=version))
-        of_services = objects_in_cycles(lambda: services_of(node))  # `call` builds them
-    assert cycles <= of_services
+def test_refused_topic_leaves_no_reference_cycle(node, request_, version):
+    client = node.connect()
+    assert objects_in_cycles(lambda: client.call(request_, version)) == 0
 
 
-def test_refused_group_request_leaves_no_reference_cycle() -> None:
-    node = HandlerNode()
-    request = HeartbeatRequest(group_id="g", member_id="nobody")
+def test_refused_group_request_leaves_no_reference_cycle(node):
+    node.create(CONSUMER_OFFSETS, replicas=[1], min_isr=1)
+    client, request = node.connect(), HeartbeatRequest(group_id="g", member_id="nobody")
+    assert client.call(request, 4).error_code == ErrorCode.UNKNOWN_MEMBER_ID
 
-    def heartbeats() -> None:
-        for _ in NAMES:
-            node.send(ApiKey.HEARTBEAT, 4, request)
-
-    assert objects_in_cycles(heartbeats) < len(NAMES)
+    assert objects_in_cycles(lambda: [client.call(request, 4) for _ in NAMES]) < len(NAMES)

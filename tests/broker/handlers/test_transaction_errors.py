@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import pytest
 from support.log import batch
-from support.processes.data_node import data_node
 
-from millstream.broker.handlers import produce
 from millstream.broker.handlers.txn_offset_commit import coordinator_error
 from millstream.broker.transactions.verification import describe_refusal, produce_error
 from millstream.protocol.errors import ErrorCode
-from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 
 
 def test_offset_commit_looks_up_the_coordinator_again_when_its_disk_failed() -> None:
@@ -46,21 +44,18 @@ def test_message_of_a_failed_verification_names_its_cause(code: str, said: str) 
     assert said in describe_refusal(ErrorCode[code])
 
 
-def test_transactional_records_of_several_producers_in_one_request_are_refused() -> None:
+def test_transactional_records_of_several_producers_in_one_request_are_refused(node) -> None:
     """Otherwise, the refusal of a fenced producer could affect the records of its successor."""
     topics = ("orders", "visits")
-    with data_node() as node:
-        partitions = [node.create(topic) for topic in topics]
-        request = ProduceRequest(transactional_id="t", acks=-1, timeout_ms=1000)
-        for epoch, topic in enumerate(topics):
-            records = batch(b"x", producer_id=7, producer_epoch=epoch, base_sequence=0, transactional=True)
-            data = [PartitionProduceData(index=0, records=records)]
-            request.topic_data.append(TopicProduceData(name=topic, partition_data=data))
+    partitions = [node.create(topic, replicas=[1], min_isr=1) for topic in topics]
+    request = ProduceRequest(transactional_id="t", acks=-1, timeout_ms=1000)
+    for epoch, topic in enumerate(topics):
+        records = batch(b"x", producer_id=7, producer_epoch=epoch, base_sequence=0, transactional=True)
+        data = [PartitionProduceData(index=0, records=records)]
+        request.topic_data.append(TopicProduceData(name=topic, partition_data=data))
 
-        node.begin(produce.handle, request, version=9)
+    response = node.call(request, version=9)
 
-        [response] = node.answers
-        assert isinstance(response, ProduceResponse)
-        answered = {topic.name: topic.partition_responses[0].error_code for topic in response.responses}
-        assert answered == dict.fromkeys(topics, ErrorCode.INVALID_PRODUCER_ID_MAPPING)
-        assert [partition.log.log_end_offset for partition in partitions] == [0, 0]
+    answered = {topic.name: topic.partition_responses[0].error_code for topic in response.responses}
+    assert answered == dict.fromkeys(topics, ErrorCode.INVALID_PRODUCER_ID_MAPPING)
+    assert [partition.stored() for partition in partitions] == [[], []]

@@ -7,8 +7,6 @@ from typing import Any
 
 import pytest
 from support.processes.broker_process import BrokerProcess
-from support.processes.handler_call import services_of
-from support.processes.metadata_node import LISTENER, MetadataNode
 from support.processes.raw_client import RawClient
 
 from millstream.broker.handlers import APIS
@@ -61,13 +59,13 @@ def test_update_returns_the_same_results_as_kafka(broker: BrokerProcess, version
     assert refused.error_message.startswith("The update failed for all features since the following feature had an er")
 
 
-def test_unsupported_version_is_returned_when_the_controller_runs_an_older_release() -> None:
-    with MetadataNode() as node:
-        services = services_of(node)
-        services.forwarder = OldController()  # type: ignore[assignment]
-        node.run(node.quorum.stop())
-        context = RequestContext(ApiKey.UPDATE_FEATURES, 2, 1, Session(LISTENER, "127.0.0.1"))
-        answer = node.run(APIS[ApiKey.UPDATE_FEATURES].handle(services, context, UpdateFeaturesRequest()))
+def test_unsupported_version_is_returned_when_the_controller_runs_an_older_release(scripted_node) -> None:
+    node = scripted_node(peers=())
+    services = node.services
+    services.forwarder = OldController()  # type: ignore[assignment]
+    node.finish(services.quorum.stop())
+    context = RequestContext(ApiKey.UPDATE_FEATURES, 2, 1, Session("PLAINTEXT", "127.0.0.1"))
+    answer = node.finish(APIS[ApiKey.UPDATE_FEATURES].handle(services, context, UpdateFeaturesRequest()))
     assert isinstance(answer, UpdateFeaturesResponse)
     assert answer.error_code == ErrorCode.UNSUPPORTED_VERSION
     assert answer.error_message == (

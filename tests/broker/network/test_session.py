@@ -5,8 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 from support.network.served import Client, Served, serve
-from support.processes.handler_call import services_of
-from support.processes.metadata_node import LISTENER, MetadataNode
 
 from millstream.broker.handlers import APIS
 from millstream.broker.network import Api, Connection
@@ -64,10 +62,9 @@ def test_new_session_is_created_when_the_client_id_changes() -> None:
     serve(Sessions(), scenario)
 
 
-def test_session_has_the_software_of_the_client_after_api_versions() -> None:
+def test_session_has_the_software_of_the_client_after_api_versions(node) -> None:
     request = ApiVersionsRequest(client_software_name="apache-kafka-java", client_software_version="4.0.0")
-    with MetadataNode() as node:
-        session = Session(LISTENER, "127.0.0.1")
-        context = RequestContext(ApiKey.API_VERSIONS, 3, 1, session)
-        APIS[ApiKey.API_VERSIONS].handle(services_of(node), context, request)
+    session = Session("PLAINTEXT", "127.0.0.1")
+    context = RequestContext(ApiKey.API_VERSIONS, 3, 1, session)
+    APIS[ApiKey.API_VERSIONS].handle(node.services, context, request)
     assert (session.client_software_name, session.client_software_version) == ("apache-kafka-java", "4.0.0")

@@ -10,9 +10,8 @@ import pytest
 from simulation import SimulatedFilesystem
 from support.log.batches import NOW_MS, batch, records_of
 from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
-from support.processes.data_node import DataNode, data_node
+from support.processes.data_node import DataNode, data_node, partition_table
 from support.processes.metadata_node import NODE_ID, MetadataNode, registration
-from support.processes.partition_table import partition_table
 
 from millstream.broker.controller import NewTopic
 from millstream.broker.controller.used_epochs import decide_used_epochs

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, TypeVar
 
 from millstream.broker.config import BrokerConfig
@@ -113,7 +113,7 @@ class SimulatedBroker:
         self.world = world
         self.node_id = node_id
         self.machine = machine
-        self.config = BrokerConfig.from_properties({**settings, "node.id": str(node_id), "log.dirs": DATA_DIRECTORY})
+        self._settings = {**settings, "node.id": str(node_id), "log.dirs": DATA_DIRECTORY}
         self.node: Node | None = None
         self.process: Process | None = None
         self.has_joined = False
@@ -135,6 +135,11 @@ class SimulatedBroker:
         self.before_exit: Callable[[SimulatedBroker], None] | None = None
         # Called when the process has ended, for any reason.
         self.on_exit: Callable[[SimulatedBroker], None] | None = None
+
+    @cached_property
+    def config(self) -> BrokerConfig:
+        """Parsed at the first use, because many tests start only one of the nodes. A test may replace it."""
+        return BrokerConfig.from_properties(self._settings)
 
     # --- starting and stopping ---
 

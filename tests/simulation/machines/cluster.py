@@ -84,10 +84,10 @@ class SimulatedCluster:
         }
         own = {**common, **self._own_settings.get(node_id, {})}
         settings = {
-            **{name: value for name, value in own.items() if value is not None},
             "process.roles": roles,
             "listeners": ",".join(listeners[role] for role in roles.split(",")),
             "controller.listener.names": "CONTROLLER",
+            **{name: value for name, value in own.items() if value is not None},
         }
         return SimulatedBroker(self.world, node_id, self.world.machine(host, clock=clock), settings)
 

@@ -1,8 +1,7 @@
-"""A metadata node with partitions on a simulated disk, for testing produce and fetch handlers without sockets.
+"""Partitions and a journal on a `MetadataNode`, without the rest of a node and its background work.
 
-with data_node() as node:
-    node.create("orders")
-    answer = node.handle(produce.handle, produce_request("orders", batch(b"x")), version=8)
+It is for what a scripted node cannot do: real threads and files, a clock that stands still, a journal that commits only
+when the test says so, and a test's own instance of a service. A test of requests belongs on a scripted node.
 """
 
 from __future__ import annotations
@@ -11,27 +10,27 @@ import asyncio
 import itertools
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, nullcontext
+from dataclasses import MISSING, fields
 from types import GeneratorType
 from typing import Any
 
 from simulation import SimulatedFilesystem
 
-from millstream.broker.cluster import ClockComparison, StorageFailures
+from millstream.broker.cluster import ClockComparison, Departures, StorageFailures
 from millstream.broker.durability import Committer, PageCache
+from millstream.broker.event_loop.background import WorkerQueue
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.fetching import FetchSessions, WaitingFetches
-from millstream.broker.log import LogManager
+from millstream.broker.handler_support import Services
+from millstream.broker.log import LogConfig, LogManager
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta
+from millstream.broker.network import ClientQuotas
 from millstream.broker.node.housekeeping import Housekeeping
-from millstream.broker.partition import LargeBatches, Partition
+from millstream.broker.partition import LargeBatches, LogDirectorySync, Partition, PartitionTable, TruncationQueue
+from millstream.broker.platform.clock import ExpiryClock, SystemClock, read_uptime_ms
 from millstream.broker.request import Deferred, RequestContext, Session
-from millstream.protocol.messages import REQUESTS
 from millstream.wal import Journal, StorageError
-from support.processes.handler_call import services_of
-from support.processes.metadata_node import LISTENER, MetadataNode
-from support.processes.partition_table import partition_table
-
-_KEY_OF = {message: key for key, message in REQUESTS.items()}
+from support.processes.metadata_node import LISTENER, NODE_ID, MetadataNode
 
 
 class DataNode:
@@ -41,7 +40,7 @@ class DataNode:
         self.metadata = metadata
         self.disk = filesystem or SimulatedFilesystem(seed=1)
         self.answers: list[object] = []
-        self.services = services_of(metadata)
+        self.services = _services_of(metadata)
         logs = LogManager(self.disk, "data/logs")
         logs.load_all()
         if logs.has_partitions:  # a restart
@@ -100,7 +99,7 @@ class DataNode:
 
         async def call() -> Any:
             await self.partitions.directory_sync.settled()
-            context = RequestContext(_KEY_OF[type(request)], version, 1, Session(LISTENER, "127.0.0.1", "client"))
+            context = RequestContext(request.__schema__.api, version, 1, Session(LISTENER, "127.0.0.1", "client"))
             result = handle(self.services, context, request)
             if isinstance(result, GeneratorType):
                 result = await self.services.slices.run(result)
@@ -146,3 +145,47 @@ class DataNode:
 def data_node() -> Iterator[DataNode]:
     with MetadataNode() as metadata:
         yield DataNode(metadata)
+
+
+def partition_table(node: MetadataNode, logs: LogManager, **arguments) -> PartitionTable:
+    """`arguments` replace the usual ones. The workers stop when `node` is closed."""
+    workers = {
+        "checkpoint_writes": WorkerQueue("checkpoint-files", loop=node.loop),
+        "truncations": TruncationQueue(logs.disk.filesystem, loop=node.loop),
+        "directory_sync": LogDirectorySync(logs.disk.filesystem, loop=node.loop),
+    }
+    for worker in workers.values():
+        node.closing.push_async_callback(worker.stop)
+    usual = {
+        "node_id": NODE_ID,
+        "durability": PageCache(loop=node.loop),
+        "clock": SystemClock(),
+        "end_of_iteration": EndOfIteration(node.loop),
+        "log_config_of": lambda topic: LogConfig(),
+        "lag_time_max_ms": lambda: node.config.replica_lag_time_max_ms,
+        "high_watermarks": {},
+        "may_lose_records": False,
+        "changing_files": lambda: nullcontext(True),
+    }
+    return PartitionTable(logs, **workers, **usual | arguments)
+
+
+def _services_of(node: MetadataNode) -> Services:
+    """The other services are None, so that their use fails the test."""
+
+    async def probe(node_id: int) -> None:
+        """Every other broker is reachable."""
+
+    present = {
+        "config": node.config,
+        "clock": ExpiryClock(SystemClock(), read_uptime_ms),
+        "slices": node.slices,
+        "metadata": node.publisher,
+        "controller": node.controller,
+        "quorum": node.quorum,
+        "departures": Departures(node.publisher, node_id=NODE_ID, probe=probe, listed_ms=lambda: 9000, loop=node.loop),
+        "node_id": NODE_ID,
+        "quotas": ClientQuotas(SystemClock()),
+    }
+    required = [each.name for each in fields(Services) if each.init and each.default is each.default_factory is MISSING]
+    return Services(**dict.fromkeys(required) | present)

@@ -1,4 +1,4 @@
-"""A node's metadata log, image and controller, on a simulated disk, with its own event loop.
+"""A metadata log and its controller, for the tests of these two. It has small segments, and serves no requests.
 
 with MetadataNode() as node:
     node.run(node.auto_create_topic("orders"))
@@ -16,7 +16,6 @@ from typing import TypeVar
 
 from simulation import SimulatedFilesystem
 
-from millstream.broker.cluster import ClusterIdentity
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller import Controller, Registration
 from millstream.broker.controller.broker_registry import decide_registration
@@ -32,7 +31,6 @@ from millstream.broker.metadata import (
 )
 from millstream.broker.metadata_log import QuorumSettings, RaftQuorum, load_or_create_meta_properties
 from millstream.broker.platform.clock import SystemClock
-from millstream.protocol.config_numbers import ConfigSource
 from millstream.raft import Configuration
 from millstream.wal import Filesystem, JournalLimits
 
@@ -109,10 +107,6 @@ class MetadataNode:
         )
         self.meta_properties = load_or_create_meta_properties(
             self.filesystem, DATA_DIRECTORY, node_id=NODE_ID, make_uuid=self._uuids
-        )
-        settings = self.config.layers[ConfigSource.STATIC_BROKER]
-        self.identity = ClusterIdentity(
-            self.filesystem, BrokerConfig.from_properties({**settings, "log.dirs": DATA_DIRECTORY})
         )
         await self.quorum.start(self.publisher)
         self.controller = Controller(

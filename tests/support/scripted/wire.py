@@ -58,6 +58,12 @@ class Client:
         self._process.spawn(exchange())
         return call
 
+    def call(self, request, version):
+        """Returns the response. Raises Disconnected."""
+        asking = self._process.spawn(self._connection.call(request, version=version, within_s=RESPONSE_TIMEOUT_S))
+        self._process.world.run_until(asking.done, within_s=RESPONSE_TIMEOUT_S)
+        return asking.result()
+
 
 class Served(asyncio.Protocol):
     """One connection from the node. `handle(request, respond)` gets each request. The response None closes it."""

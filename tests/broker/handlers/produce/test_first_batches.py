@@ -7,12 +7,9 @@ import errno
 import pytest
 from support.log import batch
 from support.log.batches import NOW_MS
-from support.processes.data_node import DataNode
-from support.processes.metadata_node import NODE_ID, MetadataNode, registration
 from support.processes.raw_client import produce_request
 
 from millstream.broker.event_loop.slices import finish
-from millstream.broker.handlers import produce
 from millstream.broker.metadata import PartitionChangeRecord, PartitionRecord, RemoveTopicRecord, TopicRecord
 from millstream.broker.partition.first_batches import REMEMBERED_MAX
 from millstream.protocol import ErrorCode
@@ -23,22 +20,17 @@ OVERTAKES = "NOT_ENOUGH_REPLICAS"
 
 
 @pytest.fixture
-def node():
-    with MetadataNode(settings={"auto.create.topics.enable": "false"}) as metadata:
-        metadata.propose(registration(2))
-        made = DataNode(metadata)
-        made.committer.start()
-        yield made
-        made.committer.stop()
+def node(scripted_node):
+    return scripted_node({"auto.create.topics.enable": "false"}, peers=[2])
 
 
-def create(node, *, replicas=(NODE_ID,), topic_id=TOPIC_ID):
+def create(node, *, replicas=(1,), topic_id=TOPIC_ID):
     partition = PartitionRecord(topic_id, 0, list(replicas), list(replicas), replicas[0], 0, 0)
-    node.metadata.propose(TopicRecord("orders", topic_id), partition)
+    node.decide(TopicRecord("orders", topic_id), partition)
 
 
 def lead(node):
-    node.metadata.propose(PartitionChangeRecord(TOPIC_ID, 0, replicas=[NODE_ID], isr=[NODE_ID], leader=NODE_ID))
+    node.decide(PartitionChangeRecord(TOPIC_ID, 0, replicas=[1], isr=[1], leader=1))
 
 
 def produced(sequence, *, producer_id=7, epoch=0, value=b"x"):
@@ -48,10 +40,7 @@ def produced(sequence, *, producer_id=7, epoch=0, value=b"x"):
 def send(node, sequence, *, version=8, **fields):
     request = produce_request("orders", produced(sequence, **fields), acks=-1)
     request.topic_data[0].topic_id = TOPIC_ID
-    node.begin(produce.handle, request, version=version)
-    while not node.answers:
-        node.run_loop()
-    code = node.answers.pop().responses[0].partition_responses[0].error_code
+    code = node.call(request, version).responses[0].partition_responses[0].error_code
     return ErrorCode(code).name if code else STORED
 
 
@@ -60,7 +49,7 @@ def refuse(node, sequence, **fields):
 
 
 def expire(node):
-    log = node.partitions.find("orders", 0).log
+    log = node.log("orders")
     for now_ms in (NOW_MS, NOW_MS + 1000):
         finish(log.expire_producers(now_ms, 1000, now_ms))
     assert not list(log.producers())
@@ -86,7 +75,7 @@ def test_batch_waits_when_the_first_came_before_the_topic(node, version):
     assert [send(node, sequence, version=version) for sequence in (1, 0, 1)] == [OVERTAKES, STORED, STORED]
 
 
-@pytest.mark.parametrize("replicas", [(2,), (2, NODE_ID)], ids=["no replica", "follower"])
+@pytest.mark.parametrize("replicas", [(2,), (2, 1)], ids=["no replica", "follower"])
 def test_batch_waits_when_the_first_came_before_the_leadership(node, replicas):
     create(node, replicas=replicas)
     assert send(node, 0) == "NOT_LEADER_OR_FOLLOWER"
@@ -132,7 +121,7 @@ def test_expired_producer_goes_on_although_a_batch_of_it_was_refused_long_ago(no
 def test_producer_goes_on_when_its_topic_was_created_again(node):
     create(node, replicas=(2,))
     assert send(node, 0) == "NOT_LEADER_OR_FOLLOWER"
-    node.metadata.propose(RemoveTopicRecord(TOPIC_ID))
+    node.decide(RemoveTopicRecord(TOPIC_ID))
     create(node, topic_id=b"\xf1" * 16)
     assert send(node, 1) == STORED
 
@@ -152,5 +141,5 @@ def test_refusal_in_another_epoch_holds_no_batch_back(node):
 def test_oldest_refusal_is_forgotten_at_the_limit(node):
     create(node)
     for producer_id in range(REMEMBERED_MAX + 1):
-        node.partitions.batch_refused("orders", 0, produced(0, producer_id=producer_id))
+        node.services.partitions.batch_refused("orders", 0, produced(0, producer_id=producer_id))
     assert [send(node, 1, producer_id=producer_id) for producer_id in (1, 0)] == [OVERTAKES, STORED]

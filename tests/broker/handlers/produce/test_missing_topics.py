@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 from support.log import batch
-from support.processes.data_node import DataNode
-from support.processes.metadata_node import MetadataNode
 from support.processes.raw_client import produce_request
 
 from millstream.broker.event_loop.slices import finish
-from millstream.broker.handlers import produce
 from millstream.broker.metadata import (
     MetadataPublisher,
     RemoveTopicRecord,
@@ -18,6 +17,7 @@ from millstream.broker.metadata import (
     encode_snapshot,
 )
 from millstream.broker.metadata.topics_delta import DELETED_NAMES_MAX
+from millstream.broker.metadata_log import QuorumSettings
 from millstream.protocol import ErrorCode
 
 
@@ -25,41 +25,34 @@ def produce_to(node, *topics):
     """Returns the errors of the topics."""
     request = produce_request(topics[0], batch(b"x"))
     request.topic_data += [produce_request(topic, batch(b"x")).topic_data[0] for topic in topics[1:]]
-    node.begin(produce.handle, request, version=8)
-    node.committer.start()
-    while not node.answers:  # a worker thread syncs the directory of a new topic first
-        node.run_loop()
-    node.committer.stop()
-    return [topic.partition_responses[0].error_code for topic in node.answers.pop().responses]
+    return [topic.partition_responses[0].error_code for topic in node.call(request, 8).responses]
 
 
-def create_and_delete(metadata, name):
-    topic = metadata.run(metadata.auto_create_topic(name))
-    metadata.propose(RemoveTopicRecord(topic.topic_id))
+def create(node, name):
+    return node.create(name, replicas=[1], min_isr=1)
 
 
-@pytest.mark.parametrize("snapshot_interval_bytes", [1 << 20, 1], ids=["log", "snapshot"])
+@pytest.mark.parametrize("has_snapshot", [False, True])
 @pytest.mark.parametrize("restarts", [False, True])
-def test_only_the_topic_that_never_existed_is_created(restarts, snapshot_interval_bytes):
-    with MetadataNode(snapshot_interval_bytes=snapshot_interval_bytes) as metadata:
-        create_and_delete(metadata, "deleted")
-        if restarts:
-            metadata.restart()
+def test_only_the_topic_that_never_existed_is_created(scripted_node, monkeypatch, restarts, has_snapshot):
+    settings = partial(QuorumSettings, snapshot_interval_bytes=1 if has_snapshot else 1 << 20)
+    monkeypatch.setattr("millstream.broker.cluster.quorum_config.QuorumSettings", settings)
+    node = scripted_node(peers=())
+    create(node, "deleted").delete_topic()
+    assert node.disk.exists("data/metadata/snapshot") is has_snapshot
+    if restarts:
+        node.restart()
 
-        errors = produce_to(DataNode(metadata), "deleted", "new")
-
-        assert errors == [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.NONE]
-        assert list(metadata.image.topics_by_name) == ["new"]
+    assert produce_to(node, "deleted", "new") == [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.NONE]
+    assert list(node.image.topics_by_name) == ["new"]
 
 
-def test_deleted_topic_accepts_records_when_another_request_has_created_it_again():
-    with MetadataNode() as metadata:
-        node = DataNode(metadata)
-        create_and_delete(metadata, "orders")
-        node.create("orders")
+def test_deleted_topic_accepts_records_when_another_request_has_created_it_again(node):
+    create(node, "orders").delete_topic()
+    create(node, "orders")
 
-        assert produce_to(node, "orders") == [ErrorCode.NONE]
-        assert not metadata.image.deleted_topic_names
+    assert produce_to(node, "orders") == [ErrorCode.NONE]
+    assert not node.image.deleted_topic_names
 
 
 def test_node_that_gets_a_snapshot_knows_the_newest_deleted_names_in_order():
