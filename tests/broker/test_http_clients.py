@@ -274,6 +274,18 @@ def test_health_command_imports_no_http_library():
         assert subprocess.check_output([sys.executable, "-c", code, str(server.server_port)], text=True) == "0\n"
 
 
+@pytest.mark.slow
+def test_log_of_a_node_never_has_the_query_of_a_request():
+    code = (
+        "import logging, sys; from millstream.broker.blocking_http import HttpClient\n"
+        "from millstream.broker.tools.cli.node_log import log_to_stderr; log_to_stderr('DEBUG')\n"
+        "with HttpClient(timeout_s=30).request('GET', sys.argv[1]) as response: logging.debug(response.status)"
+    )
+    with serving(answer()) as server:
+        log = subprocess.check_output([sys.executable, "-c", code, f"{server.url}?secret"], stderr=subprocess.STDOUT)
+    assert b"root: 200" in log and b"secret" not in log
+
+
 def not_found(code):
     return answer(b'{"error_code": %d}' % code, "404 Not Found")
 
