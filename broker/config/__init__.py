@@ -16,7 +16,6 @@ from millstream.broker.config.cluster_settings import parse_voters
 from millstream.broker.config.definition import ConfigError, ConfigErrors, Definition, UpdateMode
 from millstream.broker.config.describe import (
     DescribedConfig,
-    Synonym,
     describe_broker,
     describe_cluster_default,
     describe_topic,
@@ -33,7 +32,6 @@ from millstream.broker.config.topic_configs import (
     TOPIC_DEFINITIONS,
     effective_min_isr,
     effective_topic_configs,
-    topic_definition,
     topic_min_isr,
     topic_value,
     validate_topic_configs,
@@ -55,7 +53,6 @@ __all__ = [
     "PrincipalRules",
     "Scope",
     "SecuritySettings",
-    "Synonym",
     "UpdateMode",
     "check_logins",
     "clients_need_login",
@@ -69,7 +66,6 @@ __all__ = [
     "local_host",
     "parse_super_users",
     "parse_voters",
-    "topic_definition",
     "topic_min_isr",
     "topic_value",
     "validate_topic_configs",

@@ -8,12 +8,12 @@ Read `controller.py` and `proposals.py` first, with `create_topics.py` as an exa
 """
 
 from millstream.broker.controller.acls import find_acls
-from millstream.broker.controller.broker_registry import Heartbeat, HeartbeatDecision, Registration
+from millstream.broker.controller.broker_registry import Heartbeat, Registration
 from millstream.broker.controller.brokers import BrokerManager
 from millstream.broker.controller.client_quotas import ENTITY_TYPES, QuotaChange, QuotaFilter, entity_parts
 from millstream.broker.controller.configs import ConfigChange
 from millstream.broker.controller.controller import Controller
-from millstream.broker.controller.controller_client import ForwardingController, RemoteController
+from millstream.broker.controller.controller_client import ForwardingController
 from millstream.broker.controller.create_partitions import (
     NewPartitions,
     check_added_partitions,
@@ -48,14 +48,12 @@ __all__ = [
     "FeatureUpdate",
     "ForwardingController",
     "Heartbeat",
-    "HeartbeatDecision",
     "NewPartitions",
     "NewTopic",
     "QuotaChange",
     "QuotaFilter",
     "Reassignment",
     "Registration",
-    "RemoteController",
     "TopicDefaults",
     "TopicDeletions",
     "TopicResult",

@@ -17,7 +17,7 @@ from millstream.broker.coordination.decision import (
     TimerKey,
     TransactionalProducer,
 )
-from millstream.broker.coordination.partition_runtime import CoordinatorPartition, Shard
+from millstream.broker.coordination.partition_runtime import CoordinatorPartition
 from millstream.broker.coordination.records import batches, load
 from millstream.broker.coordination.runtime import (
     Coordinator,
@@ -37,7 +37,6 @@ __all__ = [
     "Decision",
     "LazyCoordinator",
     "Reply",
-    "Shard",
     "TimerKey",
     "TransactionalProducer",
     "batches",

@@ -14,7 +14,7 @@ Read `committer.py` first. In this package, a "commit" is one write and sync of 
 """
 
 from millstream.broker.durability.commit_threads import CommitActivity
-from millstream.broker.durability.committer import Committer, OnDurable, Reference, resume_all
+from millstream.broker.durability.committer import Committer, Reference, resume_all
 from millstream.broker.durability.copy_or_sync import SEGMENT_ONLY_BYTES_MIN
 from millstream.broker.durability.modes import Durability, IntervalCommitter, PageCache, durability_of
 
@@ -24,7 +24,6 @@ __all__ = [
     "Committer",
     "Durability",
     "IntervalCommitter",
-    "OnDurable",
     "PageCache",
     "Reference",
     "durability_of",

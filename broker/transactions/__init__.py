@@ -9,7 +9,7 @@ Its state is in the internal topic `__transaction_state`, in Kafka's format.
 """
 
 from millstream.broker.transactions.broker_channel import BrokerChannel
-from millstream.broker.transactions.coordinator import DescribedTransaction, TransactionCoordinator
+from millstream.broker.transactions.coordinator import TransactionCoordinator
 from millstream.broker.transactions.marker_writer import MarkerWriter
 from millstream.broker.transactions.records import dump_record
 from millstream.broker.transactions.transaction import (
@@ -33,7 +33,6 @@ __all__ = [
     "V1",
     "V2",
     "BrokerChannel",
-    "DescribedTransaction",
     "MarkerWriter",
     "PartitionKey",
     "Transaction",

@@ -8,13 +8,12 @@ It works with any Kafka-compatible cluster, through `client/`. Nothing of this p
 
 from millstream.broker.extensions.setup.applying import apply_setup, plan_setup
 from millstream.broker.extensions.setup.description import Setup, SetupError
-from millstream.broker.extensions.setup.plan import Change, Outcome
+from millstream.broker.extensions.setup.plan import Change
 from millstream.broker.extensions.setup.reader import read_setup
 from millstream.broker.extensions.setup.topics_variable import topics_from_variable
 
 __all__ = [
     "Change",
-    "Outcome",
     "Setup",
     "SetupError",
     "apply_setup",
