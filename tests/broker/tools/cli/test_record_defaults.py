@@ -225,6 +225,7 @@ def test_nothing_is_written_when_retention_would_delete_a_record(node, command, 
         ({}, "--skip-lines 1", aged(8) + aged(0)),
         ({"retention.ms": "-1"}, "", aged(8)),
     ],
+    ids=["young", "time in the value", "accepted", "skipped", "no retention"],
 )
 def test_record_is_written_when_retention_keeps_it_or_its_loss_is_accepted(
     node, command, topic, configs, options, lines
