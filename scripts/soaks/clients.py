@@ -14,16 +14,16 @@ import shutil
 import sys
 import tempfile
 from collections import defaultdict
-from functools import partial
 from pathlib import Path
 
 from client_table.cell import Cell, unused_excuses
 from client_table.clients import CLIENTS
-from client_table.cluster import CommandNode, KafkaNode, TableCluster
+from client_table.cluster import TableCluster
 from client_table.events import EVENTS
 from client_table.load import PATIENCE_S
 from client_table.runner import run_event
 from support.processes.broker_process import BrokerProcess
+from support.toolchains.plain_kafka import KafkaProcess
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -51,11 +51,13 @@ def main() -> int:
     clients = [CLIENTS[name] for name in arguments.clients]
     for client in clients:
         client.command()  # installs it
-    millstream_node = partial(CommandNode, arguments.command) if arguments.command else BrokerProcess
     directory = Path(tempfile.mkdtemp(prefix="millstream-soak-"))
     print(f"the logs are in {directory}", flush=True)
     table: dict[tuple[str, str], list[Cell]] = defaultdict(list)
-    with TableCluster(directory, KafkaNode if arguments.kafka else millstream_node) as cluster:
+    cluster = TableCluster(directory, KafkaProcess if arguments.kafka else BrokerProcess)
+    for node in cluster.nodes.values():
+        node.command = arguments.command
+    with cluster:
         for event in arguments.events * arguments.rounds:
             for cell in run_event(cluster, EVENTS[event], clients, patience_s=arguments.patience):
                 table[cell.client.name, event].append(cell)

@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
 from pathlib import Path
-from typing import IO, Self
 
-from support.codecs.kafka_java import KAFKA_4_4
 from support.mirrors import connected
 from support.processes.broker_process import BrokerProcess
+from support.processes.cluster_process import ClusterProcess
 from support.processes.ports import free_ports
-from support.processes.proxied_cluster import ProxiedCluster
-from support.toolchains.kafka_tools import JAVA_OPTIONS, kafka_libraries
-from support.toolchains.secure_kafka import CLUSTER_ID, SMALL_CLEANER, wait_until_kafka_listens
 from support.waiting import wait_until
 
 from client_table.request_counter import RequestCounter
@@ -33,34 +29,28 @@ SETTINGS = {
 }
 
 
-class TableCluster(ProxiedCluster):
-    """Node N is in `rack-N`. Clients connect through `requests`."""
+class TableCluster(ClusterProcess):
+    """Node N is in `rack-N`. Clients connect through `requests`, and nodes through `links`."""
 
     def __init__(self, directory: Path, new_node: Callable[..., BrokerProcess] = BrokerProcess) -> None:
-        self._new_node = new_node
+        super().__init__(directory, settings=SETTINGS, new_node=new_node)
+        self.with_links()
+        self.requests = self.enter_context(closing(RequestCounter()))
         self._advertised = dict(enumerate(free_ports(3), 1))
-        super().__init__(directory, settings=SETTINGS)
-        self.requests = RequestCounter({port: self.client_ports[node] for node, port in self._advertised.items()})
+        for node_id, port in self._advertised.items():
+            self.nodes[node_id].settings["broker.rack"] = f"rack-{node_id}"
+            self.advertise(node_id, "PLAINTEXT", f"127.0.0.1:{port}")
+            self.requests.follow(self.client_ports[node_id], port=port)
 
     @property
     def bootstrap(self) -> str:
         return ",".join(f"127.0.0.1:{port}" for port in self._advertised.values())
 
-    def _node(self, node_id: int) -> BrokerProcess:
-        node = super()._node(node_id)
-        advertised = node.settings["advertised.listeners"].replace(f":{node.port},", f":{self._advertised[node_id]},")
-        settings = node.settings | {"advertised.listeners": advertised, "broker.rack": f"rack-{node_id}"}
-        return self._new_node(node.directory, settings, port=node.port)
-
     def wait_until_joined(self) -> None:
         """Wait until the running nodes have joined, and the proxy for clients has opened a port for each node."""
         super().wait_until_joined()
         ports = {self._advertised[node_id] for node_id in self._running()}
-        wait_until(lambda: ports <= self.requests.open_ports, "the ports for clients")
-
-    def __exit__(self, *exception: object) -> None:
-        super().__exit__(*exception)
-        self.requests.close()
+        wait_until(lambda: ports <= set(self.requests.open_ports), "the ports for clients")
 
     def kill_node(self, node_id: int) -> None:
         """Returns when the proxy for clients refuses connections, as the node's own port does at once."""
@@ -112,32 +102,3 @@ class TableCluster(ProxiedCluster):
             return not displaced
 
         wait_until(are_restored, "the preferred leaders, and all replicas in sync")
-
-
-class CommandNode(BrokerProcess):
-    """A node of another installation. `command` is its `millstream`."""
-
-    def __init__(self, command: Sequence[str], directory: Path, settings: dict[str, str], *, port: int) -> None:
-        super().__init__(directory, settings, port=port)
-        self._command = command
-
-    def _run(self, log: IO[bytes]) -> subprocess.Popen[bytes]:
-        command = ["env", "-u", "PYTHONPATH", *self._command, *self._arguments()]  # the path names this checkout
-        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log)
-
-
-class KafkaNode(BrokerProcess):
-    def start(self) -> Self:
-        self.begin()
-        wait_until_kafka_listens(self.bootstrap)
-        return self
-
-    def _run(self, log: IO[bytes]) -> subprocess.Popen[bytes]:
-        java = ["java", *JAVA_OPTIONS, "-cp", f"{kafka_libraries(KAFKA_4_4)}/*"]
-        file = self.directory / "server.properties"
-        if not file.exists():
-            settings = self.settings | {"log.dirs": self.data_directory}
-            file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()) + SMALL_CLEANER)
-            formatter = [*java, "kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", file]
-            subprocess.run(formatter, stdout=log, stderr=log, check=True)
-        return subprocess.Popen([*java, "kafka.Kafka", file], stdout=subprocess.PIPE, stderr=log)

@@ -6,7 +6,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from support.processes.proxied_cluster import ProxiedCluster
+from support.processes.cluster_process import ClusterProcess
 from support.waiting import wait_until
 
 from millstream.broker.client.connection import Connection
@@ -26,7 +26,7 @@ def metadata_from(connection: Connection) -> tuple[set[int], set[int]]:
 
 
 def test_isolated_broker_leads_no_partition_until_it_is_connected_again(tmp_path: Path) -> None:
-    with ProxiedCluster(tmp_path) as cluster:
+    with ClusterProcess(tmp_path).with_links() as cluster:
         controller = (
             Connection("127.0.0.1", cluster.client_ports[1], timeout_s=PATIENCE_S)
             .send(MetadataRequest(topics=[]), MetadataResponse)

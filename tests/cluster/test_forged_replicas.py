@@ -10,7 +10,6 @@ import pytest
 from support.faults.wire import Wire, produce_request
 from support.log.batches import batch
 from support.processes.cluster_process import LONG_SESSION, ClusterProcess
-from support.processes.ports import free_ports
 
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, ReplicaState
@@ -39,15 +38,8 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TwoListeners]:
 
 class TwoListeners(ClusterProcess):
     def __init__(self, directory: Path) -> None:
-        self.internal_ports = dict(enumerate(free_ports(3), 1))
-        super().__init__(directory, settings=LONG_SESSION)
-        for node_id, node in self.nodes.items():
-            internal = f"INTERNAL://127.0.0.1:{self.internal_ports[node_id]}"
-            node.settings["listeners"] += f",{internal}"
-            node.settings["inter.broker.listener.name"] = "INTERNAL"
-            node.settings["listener.security.protocol.map"] = (
-                "PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT"
-            )
+        super().__init__(directory, settings=LONG_SESSION | {"inter.broker.listener.name": "INTERNAL"})
+        self.internal_ports = self.add_listener("INTERNAL")
 
     def client(self, node_id: int) -> str:
         return f"127.0.0.1:{self.client_ports[node_id]}"

@@ -10,7 +10,7 @@ import pytest
 from support.faults.cluster_scenario import create_topic, loaded
 from support.faults.wire import PRODUCE_VERSION, Wire, produce_request
 from support.log.batches import batch, records_of
-from support.processes.proxied_cluster import ProxiedCluster
+from support.processes.cluster_process import ClusterProcess
 from support.waiting import wait_until
 
 from millstream.protocol.errors import ErrorCode
@@ -22,12 +22,12 @@ POLL_S = 0.05
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[ProxiedCluster]:
-    with ProxiedCluster(tmp_path) as running:
+def cluster(tmp_path: Path) -> Iterator[ClusterProcess]:
+    with ClusterProcess(tmp_path).with_links() as running:
         yield running
 
 
-def leader_of(cluster: ProxiedCluster, topic: str, *, asked: int) -> tuple[int, set[int]]:
+def leader_of(cluster: ClusterProcess, topic: str, *, asked: int) -> tuple[int, set[int]]:
     """Leader and in-sync replicas of partition 0, according to node `asked`.
 
     librdkafka may ask any node that it knows, also the isolated one.
@@ -39,7 +39,7 @@ def leader_of(cluster: ProxiedCluster, topic: str, *, asked: int) -> tuple[int, 
     return partition.leader_id, set(partition.isr_nodes)
 
 
-def produce(cluster: ProxiedCluster, node_id: int, value: bytes, *, acks: int, timeout_ms: int = 5000) -> ErrorCode:
+def produce(cluster: ClusterProcess, node_id: int, value: bytes, *, acks: int, timeout_ms: int = 5000) -> ErrorCode:
     request = produce_request("t", {0: batch(value, timestamp=int(time.time() * 1000))}, acks=acks)
     request.timeout_ms = timeout_ms
     with Wire(cluster.nodes[node_id].bootstrap) as wire:
@@ -47,7 +47,7 @@ def produce(cluster: ProxiedCluster, node_id: int, value: bytes, *, acks: int, t
         return ErrorCode(answer.responses[0].partition_responses[0].error_code)
 
 
-def stored(cluster: ProxiedCluster, node_id: int) -> list[bytes | None]:
+def stored(cluster: ClusterProcess, node_id: int) -> list[bytes | None]:
     """All values that a consumer reads from this replica of partition 0."""
     found: list[bytes | None] = []
     with Wire(cluster.nodes[node_id].bootstrap) as wire:
@@ -56,7 +56,7 @@ def stored(cluster: ProxiedCluster, node_id: int) -> list[bytes | None]:
     return found
 
 
-def test_no_acknowledged_record_is_lost_when_a_leader_is_isolated(cluster: ProxiedCluster) -> None:
+def test_no_acknowledged_record_is_lost_when_a_leader_is_isolated(cluster: ClusterProcess) -> None:
     with loaded(cluster.bootstrap) as load:
         cluster.wait_until_applied()
         victim, _ = leader_of(cluster, load.topic, asked=1)
@@ -73,7 +73,7 @@ def test_no_acknowledged_record_is_lost_when_a_leader_is_isolated(cluster: Proxi
         )
 
 
-def test_records_of_an_isolated_leader_are_truncated_when_no_follower_has_them(cluster: ProxiedCluster) -> None:
+def test_records_of_an_isolated_leader_are_truncated_when_no_follower_has_them(cluster: ClusterProcess) -> None:
     """acks=1 only promises one copy. An isolated leader does not confirm acks=all."""
     create_topic(cluster.bootstrap, "t", 2, partitions=1)
     cluster.wait_until_applied()

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from support.mirrors import Mirrored, connected, stored_batches
 from support.mirrors.managed_source import EVENT_HUBS, MSK_SERVERLESS, REDPANDA, ManagedSource, Versions
+from support.mirrors.proxy import proxy_listeners
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import create_topic, deliver, producer
 from support.processes.ports import free_ports
@@ -25,21 +26,12 @@ SERVICES = {
 }
 
 
-def with_service_at(port: int, internal: int, advertised: int) -> dict[str, str]:
-    """Settings of a broker whose listener SERVICE is behind a proxy."""
-    return {
-        "listeners": f"PLAINTEXT://127.0.0.1:{port},SERVICE://127.0.0.1:{internal}",
-        "advertised.listeners": f"PLAINTEXT://127.0.0.1:{port},SERVICE://127.0.0.1:{advertised}",
-        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SERVICE:PLAINTEXT",
-    }
-
-
 @pytest.mark.parametrize(("versions", "lacks"), SERVICES.values(), ids=SERVICES)
 def test_records_and_groups_are_copied_with_the_versions_that_a_service_offers(
     versions: Versions, lacks: set[str], tmp_path: Path
 ) -> None:
     port, internal, advertised, nowhere = free_ports(4)
-    listeners = with_service_at(port, internal, advertised)
+    listeners = proxy_listeners(port, internal, advertised)
     with BrokerProcess(tmp_path / "source", listeners, port=port) as source, millstream.Cluster() as target:
         service = ManagedSource(advertised, internal, versions)
         create_topic(source.bootstrap, "orders", 2)
@@ -87,7 +79,7 @@ def test_status_explains_an_advertised_address_that_cannot_be_reached(tmp_path: 
 def test_leader_epoch_rises_above_that_of_the_records_when_the_service_does_not_report_it(tmp_path: Path) -> None:
     """Otherwise, Java consumers would refresh their metadata for ever (KIP-1279)."""
     port, internal, advertised = free_ports(3)
-    listeners = with_service_at(port, internal, advertised)
+    listeners = proxy_listeners(port, internal, advertised)
     with BrokerProcess(tmp_path / "source", listeners, port=port) as source, millstream.Cluster() as target:
         create_topic(source.bootstrap, "orders")
         while leader_epoch(source.bootstrap) <= EPOCH_STEP:

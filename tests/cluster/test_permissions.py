@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
@@ -17,9 +16,7 @@ from confluent_kafka.admin import (
     ResourcePatternType,
     ResourceType,
 )
-from support.processes.broker_process import BrokerProcess
-from support.processes.cluster_process import ClusterProcess
-from support.processes.ports import free_ports
+from support.processes.console_cluster import PASSWORD, SecuredCluster
 from support.processes.raw_client import RawClient
 
 from millstream.broker.tools.cli.app import run
@@ -34,33 +31,6 @@ from millstream.protocol.messages.quotas import (
 from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 
 TIMEOUT_S = 60
-PASSWORD = "secret"
-USERS = "org.apache.kafka.common.security.plain.PlainLoginModule required " + " ".join(
-    f'user_{name}="{PASSWORD}"' for name in ("admin", "alice", "operator")
-)
-
-
-class SecuredCluster(ClusterProcess):
-    """The nodes reach each other without a login, and clients log in. `addresses` are those for clients."""
-
-    def __init__(self, directory: Path) -> None:
-        self.addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
-        super().__init__(
-            directory,
-            settings={
-                "inter.broker.listener.name": "PLAINTEXT",
-                "sasl.enabled.mechanisms": "PLAIN",
-                "listener.name.sasl_plaintext.plain.sasl.jaas.config": f"{USERS};",
-                "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-                "super.users": "User:ANONYMOUS;User:admin",
-                "num.partitions": "100",
-            },
-        )
-
-    def _node(self, node_id: int) -> BrokerProcess:
-        node = super()._node(node_id)
-        node.settings["listeners"] += f",SASL_PLAINTEXT://{self.addresses[node_id - 1]}"
-        return node
 
 
 def settings_of(user: str, address: str) -> dict[str, str]:
@@ -75,8 +45,7 @@ def settings_of(user: str, address: str) -> dict[str, str]:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredCluster]:
-    with SecuredCluster(tmp_path_factory.mktemp("secured")) as running:
-        assert isinstance(running, SecuredCluster)
+    with SecuredCluster(tmp_path_factory.mktemp("secured"), settings={"num.partitions": "100"}) as running:
         yield running
 
 

@@ -13,17 +13,18 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
-from support.processes.ports import free_ports, free_run_of_ports
-from support.toolchains.kafka_tools import JAVA_OPTIONS, kafka_libraries
+from support.processes.broker_process import BrokerProcess
+from support.processes.cluster_process import ClusterProcess
+from support.processes.ports import free_run_of_ports
 from support.toolchains.old_kafka import release
-from support.toolchains.secure_kafka import CLUSTER_ID
+from support.toolchains.plain_kafka import KafkaProcess
 
-from histories.proxy import Proxy
+from histories.proxy import DisturbingProxy
 from millstream.broker.client.client import Bootstrap, Client
+from millstream.broker.config.node_settings import NODE_ID_STEP
 from millstream.protocol import TopicPartition
 
 PROCESSES_MAX = 3
-NODE_ID_STEP = 1000
 REQUEST_TIMEOUT_S = 15.0
 STOP_TIMEOUT_S = 120.0
 POLL_S = 0.1
@@ -39,7 +40,8 @@ SETTINGS = {
     "log.retention.check.interval.ms": "1000",
     "leader.imbalance.check.interval.seconds": "10",
 }
-KAFKA_SETTINGS = {"log.initial.task.delay.ms": "1000", "log.cleaner.dedupe.buffer.size": "8388608"}
+# The ends of the names of the settings that a single node does not need.
+OF_A_QUORUM = ("process.roles", "controller.listener.names", "quorum.voters", "replication.factor", "min.isr")
 
 T = TypeVar("T")
 
@@ -51,9 +53,6 @@ class Broker:
     command: Sequence[str] = (sys.executable, "-m", "millstream")
     kafka_version: str | None = None
 
-    def java(self, main_class: str) -> list[str]:
-        return ["java", *JAVA_OPTIONS, "-cp", f"{kafka_libraries(release(self.kafka_version))}/*", main_class]
-
 
 @dataclass(frozen=True)
 class Shape:
@@ -64,139 +63,105 @@ class Shape:
         return f"{self.nodes}x{self.processes}"
 
 
-class Node:
-    """With several processes, each one has the next port of each listener."""
+class Node(BrokerProcess):
+    """`begin` starts it, and `end` kills or stops it, without waiting long on the event loop."""
 
-    def __init__(self, node_id: int, directory: Path, broker: Broker, processes: int) -> None:
-        self.id = node_id
-        self.directory = directory
-        self.data_directory = directory / "data"
-        self.log_path = directory / "node.log"
-        self.processes = processes
-        self.settings: dict[str, str] = {}
-        self.environment: dict[str, str] | None = None
-        self.proxy_port, self.client_port, self.direct_port = (free_run_of_ports(PROCESSES_MAX) for _ in range(3))
-        [self.controller_port] = free_ports(1)
-        self._broker = broker
-        self._process: subprocess.Popen[bytes] | None = None
-        self._is_wanted = False
-        directory.mkdir(parents=True)
+    is_stopping = False
 
-    def start(self) -> None:
-        """Returns at once."""
-        settings = {**self.settings, "log.dirs": self.data_directory}
-        if self._broker.kafka_version:
-            command = self._prepare_kafka(settings)
-        else:
-            command = [*self._broker.command, "serve", *(f"--set={name}={value}" for name, value in settings.items())]
-            command += [f"--processes={self.processes}"] if self.processes > 1 else []
-        with self.log_path.open("ab") as log:
-            self._process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.directory, env=self.environment
-            )
-        self._is_wanted = True
-
-    def _prepare_kafka(self, settings: dict[str, object]) -> list[str]:
-        file = self.directory / "server.properties"
-        file.write_text("".join(f"{name}={value}\n" for name, value in (settings | KAFKA_SETTINGS).items()))
-        if not self.data_directory.exists():
-            formatting = [*self._broker.java("kafka.tools.StorageTool"), "format", "-t", CLUSTER_ID, "-c", str(file)]
-            subprocess.run(formatting, check=True, capture_output=True)
-        return [*self._broker.java("kafka.Kafka"), str(file)]
+    @property
+    def processes(self) -> int:
+        return len(self.broker_ports)
 
     @property
     def exit_status(self) -> int | None:
         """None unless it has ended by itself."""
-        return self._process.poll() if self._is_wanted else None
+        return None if self.process is None or self.is_stopping else self.process.poll()
 
     def children(self) -> list[int]:
         """The processes that its supervisor has started."""
-        if self._process is None or self._process.poll() is not None:
+        if not self.is_running:
             return []
-        listed = subprocess.run(["pgrep", "-P", str(self._process.pid)], capture_output=True, text=True, check=False)
+        listed = subprocess.run(["pgrep", "-P", str(self.process.pid)], capture_output=True, text=True, check=False)
         return [int(pid) for pid in listed.stdout.split()]
 
     def signal(self, how: signal.Signals) -> None:
         """To all of its processes."""
-        if self._process is not None:
+        if self.process is not None:
             children = self.children()
-            self._process.send_signal(how)
+            self.process.send_signal(how)
             for pid in children:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, how)
 
-    async def kill(self) -> None:
+    def kill(self) -> None:
         self.signal(signal.SIGKILL)
-        await self._wait()
+        super().kill()
+        self.is_stopping = False
 
-    async def stop(self) -> None:
+    async def end(self, how: signal.Signals) -> None:
         """Raises TimeoutError if it does not end."""
-        if self._process is not None:
-            self._process.terminate()
-        await self._wait()
-
-    async def _wait(self) -> None:
-        self._is_wanted = False
+        if how is signal.SIGKILL or self.process is None:
+            self.kill()
+            return
+        self.is_stopping = True
+        self.process.send_signal(how)
         async with asyncio.timeout(STOP_TIMEOUT_S):
-            while self._process is not None and self._process.poll() is None:  # noqa: ASYNC110 - another process
+            while self.is_running:  # noqa: ASYNC110 - another process
                 await asyncio.sleep(POLL_S)
+        self.kill()
 
 
-class Cluster:
+class KafkaNode(Node, KafkaProcess):
+    pass
+
+
+class Cluster(ClusterProcess):
+    """`members` lists the nodes. The run's own requests go to their PLAINTEXT listeners, and bypass the proxy."""
+
     def __init__(self, directory: Path, broker: Broker, shape: Shape, settings: dict[str, str]) -> None:
-        self.broker = broker
-        self.proxy = Proxy()
-        self.replicas = min(shape.nodes, 3)
-        self.nodes = [Node(id, directory / f"node-{id}", broker, shape.processes) for id in range(1, shape.nodes + 1)]
-        self.bootstrap = ",".join(f"127.0.0.1:{node.proxy_port}" for node in self.nodes)
-        for node in self.nodes:
-            node.settings = {**SETTINGS, **self._settings_of(node), **settings}
-
-    def _settings_of(self, node: Node) -> dict[str, str]:
-        direct = f"PLAINTEXT://127.0.0.1:{node.direct_port}"
-        settings = {
-            "node.id": str(node.id),
-            "listeners": f"{direct},CLIENTS://127.0.0.1:{node.client_port}",
-            "advertised.listeners": f"{direct},CLIENTS://127.0.0.1:{node.proxy_port}",
-            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CLIENTS:PLAINTEXT,CONTROLLER:PLAINTEXT",
-        }
-        if len(self.nodes) == 1 and not self.broker.kafka_version:
-            return settings
-        settings["listeners"] += f",CONTROLLER://127.0.0.1:{node.controller_port}"
+        self.broker, self.replicas = broker, min(shape.nodes, 3)
+        own = {"log.initial.task.delay.ms": "1000"} if broker.kafka_version else {"processes": str(shape.processes)}
         for topic in ("transaction.state.log", "share.coordinator.state.topic"):
-            settings[f"{topic}.replication.factor"] = str(self.replicas)
-            settings[f"{topic}.min.isr"] = str(min(self.replicas, 2))
-        return settings | {
-            "process.roles": "broker,controller",
-            "controller.listener.names": "CONTROLLER",
-            "controller.quorum.voters": ",".join(f"{each.id}@127.0.0.1:{each.controller_port}" for each in self.nodes),
-            "offsets.topic.replication.factor": str(self.replicas),
-        }
-
-    async def start(self) -> None:
-        for node in self.nodes:
-            node.start()
+            own |= {f"{topic}.replication.factor": str(self.replicas), f"{topic}.min.isr": str(min(self.replicas, 2))}
+        new_node = KafkaNode if broker.kafka_version else Node
+        super().__init__(
+            directory, shape.nodes, SETTINGS | own | settings, new_node=new_node, processes_max=PROCESSES_MAX
+        )
+        self.members = list(self.nodes.values())
+        self.proxy = self.enter_context(contextlib.closing(DisturbingProxy()))
+        self._proxy_ports = {node_id: free_run_of_ports(PROCESSES_MAX) for node_id in self.nodes}
+        for node in self.members:
+            node.command, node.release = broker.command, broker.kafka_version and release(broker.kafka_version)
+            del node.settings["default.replication.factor"]
+            if shape.nodes == 1 and not broker.kafka_version:
+                node.settings = {name: text for name, text in node.settings.items() if not name.endswith(OF_A_QUORUM)}
+                node.settings["listeners"] = f"PLAINTEXT://{node.bootstrap}"
+        for node_id, target_port in self.add_listener("CLIENTS", processes_max=PROCESSES_MAX).items():
+            self.advertise(node_id, "CLIENTS", f"127.0.0.1:{self._proxy_ports[node_id]}")
             for index in range(PROCESSES_MAX):
-                self.proxy.forward(node.proxy_port + index, node.client_port + index)
+                self.proxy.follow(target_port + index, port=self._proxy_ports[node_id] + index)
 
-    async def close(self) -> None:
-        for node in self.nodes:
-            node.signal(signal.SIGKILL)
-        await asyncio.gather(*(node.kill() for node in self.nodes), self.proxy.close())
+    @property
+    def bootstrap(self) -> str:
+        return ",".join(f"127.0.0.1:{port}" for port in self._proxy_ports.values())
+
+    def begin(self) -> None:
+        for node in self.members:
+            node.begin()
 
     def broker_ids(self) -> set[int]:
-        return {node.id + NODE_ID_STEP * index for node in self.nodes for index in range(node.processes)}
+        return {broker_id for node in self.members for broker_id in node.broker_ports}
 
     def directory_of(self, broker_id: int, partition: TopicPartition) -> Path:
         index, node_id = divmod(broker_id, NODE_ID_STEP)
-        directory = self.nodes[node_id - 1].data_directory
+        directory = self.nodes[node_id].data_directory
         return (directory / "processes" / str(index) if index else directory) / "{}-{}".format(*partition)
 
     async def administer(self, action: Callable[[Client], T]) -> T:
         """Runs `action` on a thread, with a client that bypasses the proxy. Raises ClientError or KafkaError."""
 
         def run() -> T:
-            addresses = [("127.0.0.1", node.direct_port) for node in self.nodes]
+            addresses = [("127.0.0.1", node.port) for node in self.members]
             with contextlib.closing(Client(Bootstrap(addresses, REQUEST_TIMEOUT_S))) as client:
                 return action(client)
 

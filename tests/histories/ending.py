@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import signal
 from random import Random
 
 from histories.actors import together
@@ -121,7 +122,7 @@ async def stop_and_read_replicas(run: Run) -> None:
     await append_to(run, run.partitions())
     await run.until_none("replica out of sync", lambda: _lagging_files(run, replicas))
     starts = await run.cluster.administer(lambda client: first_offsets(client, run.partitions()))
-    await together(node.stop() for node in run.cluster.nodes)
+    await together(node.end(signal.SIGTERM) for node in run.cluster.members)
     for partition in run.partitions():
         for broker_id, stored in _stored(run, replicas, partition).items():
             start = max(starts[partition], stored.start)
@@ -151,7 +152,7 @@ def _stored(run: Run, replicas: Replicas, partition: TopicPartition) -> dict[int
 
 
 def tracebacks(run: Run) -> list[Anomaly]:
-    logs = {node.id: node.log_path.read_text(errors="replace") for node in run.cluster.nodes}
+    logs = {node.node_id: node.log_path.read_text(errors="replace") for node in run.cluster.members}
     return [
         Anomaly("traceback", f"node {node_id}: {found.splitlines()[-1]}")
         for node_id, text in logs.items()

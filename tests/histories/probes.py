@@ -40,7 +40,7 @@ def states(nodes: Sequence[Node]) -> dict[int, set[tuple[int, frozenset[int]]]]:
 
 
 def _ask(node: Node, request):
-    with contextlib.suppress(OSError), RawClient(f"127.0.0.1:{node.direct_port}") as client:
+    with contextlib.suppress(OSError), RawClient(f"127.0.0.1:{node.port}") as client:
         client.socket.settimeout(2 * TIMEOUT_MS / 1000)
         return client.call(request, version=9)
     return None

@@ -2,23 +2,25 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
+import socket
 import struct
-from collections.abc import Callable, Coroutine
-from dataclasses import dataclass, field
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
+
+from support.processes.proxy import Connection, Proxy
 
 from millstream.broker.extensions.faults.refusals import refusal
 from millstream.protocol import ApiKey, ErrorCode, decode, encode
 from millstream.protocol.headers import decode_request_header, response_header
 from millstream.protocol.messages import REQUESTS, RESPONSES
 
-PROBE_S = 0.3
 PACKET_BYTES = 1500
 INVALID_ACKS = 2
-SIZE = struct.Struct(">i")
 # API key, version, correlation id.
 HEAD = struct.Struct(">hhi")
 # In a batch: producer id, epoch, base sequence.
@@ -47,112 +49,43 @@ class SlowLine:
     def __init__(self, client_id: str, bytes_per_s: int) -> None:
         self.client_id = client_id
         self._bytes_per_s = bytes_per_s
-        self._directions = {"requests": asyncio.Lock(), "responses": asyncio.Lock()}
+        self._requests, self._responses = threading.Lock(), threading.Lock()
 
-    async def write(self, direction: str, data: bytes, writer: asyncio.StreamWriter) -> None:
+    def write(self, connection: Connection, side: socket.socket, data: bytes) -> None:
         for start in range(0, len(data), PACKET_BYTES):
             packet = data[start : start + PACKET_BYTES]
-            async with self._directions[direction]:
-                await asyncio.sleep(len(packet) / self._bytes_per_s)
-            writer.write(packet)
-            await writer.drain()
+            with self._requests if side is connection.node else self._responses:
+                time.sleep(len(packet) / self._bytes_per_s)
+            side.sendall(packet)
 
 
-@dataclass
-class _Route:
-    """Of one connection. `replaced` has responses by their correlation id."""
-
-    replaced: dict[bytes, bytes] = field(default_factory=dict)
-    line: SlowLine | None = None
-
-    async def write(self, direction: str, frame: bytes, writer: asyncio.StreamWriter) -> None:
-        if self.line is not None:
-            await self.line.write(direction, SIZE.pack(len(frame)) + frame, writer)
-        else:
-            writer.write(SIZE.pack(len(frame)) + frame)
-            await writer.drain()
-
-
-class Proxy:
+class DisturbingProxy(Proxy):
     def __init__(self) -> None:
+        super().__init__()
         self.line: SlowLine | None = None
         self.disturb: Disturb | None = None
-        self.delayed_requests = 0
-        self._tasks: set[asyncio.Task[None]] = set()
+        # The connections on which a request is being delayed.
+        self.delayed: set[Connection] = set()
+        self._choosing = threading.Lock()
 
-    def forward(self, port: int, target_port: int) -> None:
-        self._start(self._listen(port, target_port))
-
-    async def close(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
-
-    def _start(self, coroutine: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(coroutine)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    async def _listen(self, port: int, target_port: int) -> None:
-        """Only while the broker does. Clients treat a refused connection differently from one that is closed."""
-        refused = asyncio.Event()
-
-        def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            self._start(self._serve(target_port, refused, reader, writer))
-
-        while True:
-            await asyncio.sleep(PROBE_S)
-            with contextlib.suppress(OSError):
-                (await asyncio.open_connection("127.0.0.1", target_port))[1].close()
-                refused.clear()
-                with contextlib.closing(await asyncio.start_server(accept, "127.0.0.1", port)):
-                    await refused.wait()
-
-    async def _serve(self, target_port: int, refused: asyncio.Event, requests, client) -> None:
-        route = _Route()
-        with contextlib.closing(client), contextlib.suppress(OSError, EOFError):
-            try:
-                responses, broker = await asyncio.open_connection("127.0.0.1", target_port)
-            except OSError:
-                refused.set()
-                raise
-            responding = asyncio.create_task(_pass_responses(responses, client, route))
-            try:
-                await self._pass_requests(requests, client, broker, route)
-            finally:
-                responding.cancel()
-                broker.close()
-
-    async def _pass_requests(self, requests, client, broker, route: _Route) -> None:
-        while True:
-            frame = await _read_frame(requests)
-            key, version, correlation_id = HEAD.unpack_from(frame)
-            if self.line and decode_request_header(memoryview(frame))[0].client_id == self.line.client_id:
-                route.line = self.line
-            first_batches = _first_batches_in(frame) if self.disturb and key == ApiKey.PRODUCE else frozenset()
-            disturbance = self.disturb and self.disturb(key, version, first_batches)
-            if disturbance:
-                if disturbance.disconnects:
-                    client.close()
-                self.delayed_requests += 1
-                await asyncio.sleep(disturbance.delay_s)
-                self.delayed_requests -= 1
-                if disturbance.error is not None:
-                    route.replaced[SIZE.pack(correlation_id)] = _refusal(frame, disturbance.error)
-                if not disturbance.has_effect:
-                    frame = _without_effect(frame)
-            await route.write("requests", frame, broker)
-
-
-async def _pass_responses(responses, client: asyncio.StreamWriter, route: _Route) -> None:
-    with contextlib.closing(client), contextlib.suppress(OSError, EOFError):
-        while not client.is_closing():
-            frame = await _read_frame(responses)
-            await route.write("responses", route.replaced.pop(frame[: SIZE.size], frame), client)
-
-
-async def _read_frame(reader: asyncio.StreamReader) -> bytes:
-    return await reader.readexactly(SIZE.unpack(await reader.readexactly(SIZE.size))[0])
+    def on_request(self, connection: Connection, frame: bytes) -> None:
+        header, _ = decode_request_header(memoryview(frame))
+        line, disturb, key = self.line, self.disturb, header.api_key
+        if line and header.client_id == line.client_id:
+            connection.write = partial(line.write, connection)
+        first_batches = _first_batches_in(frame) if disturb and key == ApiKey.PRODUCE else frozenset()
+        with self._choosing:
+            disturbance = disturb and disturb(key, header.api_version, first_batches)
+        if not disturbance:
+            connection.forward(frame)
+            return
+        self.delayed.add(connection)
+        if disturbance.disconnects:
+            connection.end(connection.client)
+        time.sleep(disturbance.delay_s)
+        self.delayed.remove(connection)
+        refuse = None if disturbance.error is None else lambda _: connection.respond(_refusal(frame, disturbance.error))
+        connection.forward(frame if disturbance.has_effect else _without_effect(frame), refuse)
 
 
 def _request_in(frame: bytes) -> Any:

@@ -64,7 +64,7 @@ async def run_plan(plan: Plan, clients: Sequence[ClientProgram], directory: Path
     is_complete = False
     try:
         await together(client.start() for client in clients)
-        await run.cluster.start()
+        run.cluster.begin()
         async with asyncio.TaskGroup() as group:
             watching = group.create_task(_watch_nodes(run))
             await _exercise(run, features, Random(plan.seed), options.seconds)
@@ -73,7 +73,8 @@ async def run_plan(plan: Plan, clients: Sequence[ClientProgram], directory: Path
     except* Stuck as stuck:
         run.anomalies += [each.anomaly for each in _leaves(stuck)]
     finally:
-        await together([run.cluster.close(), *(feature.close() for feature in features)])
+        run.cluster.close()
+        await together(feature.close() for feature in features)
         _save(run.history, directory / "history.jsonl")
         if not is_complete:  # sessions are still open
             await together(client.stop() for client in clients)
@@ -125,9 +126,9 @@ def too_few_operations(history: History, clients: Sequence[str]) -> list[str]:
 async def _watch_nodes(run: Run) -> None:
     while True:
         await asyncio.sleep(POLL_S)
-        for node in run.cluster.nodes:
+        for node in run.cluster.members:
             if node.exit_status is not None:
-                raise Stuck("node ended", f"node {node.id} with status {node.exit_status}; see {node.log_path}")
+                raise Stuck("node ended", f"node {node.node_id} with status {node.exit_status}; see {node.log_path}")
 
 
 def _leaves(group: BaseException) -> list[BaseException]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -139,10 +138,8 @@ def three_nodes(directory: Path) -> list[PlainKafka]:
             "process.roles": "broker,controller" if node_id == 1 else "broker",
             "controller.quorum.voters": f"1@127.0.0.1:{controller}",
             "listeners": f"PLAINTEXT://{address}" + (f",CONTROLLER://127.0.0.1:{controller}" if node_id == 1 else ""),
-            "advertised.listeners": f"PLAINTEXT://{address}",
         }
-        nodes.append(PlainKafka(directory / str(node_id), settings, release=release("4.4.0", "2.13")))
-        nodes[-1].bootstrap = address
+        nodes.append(PlainKafka(directory / str(node_id), settings, release=release("4.4.0", "2.13"), port=port))
     return nodes
 
 
@@ -158,11 +155,11 @@ def test_copy_fails_after_an_unclean_election(tmp_path: Path) -> None:
         [created] = admin.create_topics([NewTopic("orders", 1, replica_assignment=[[2, 3]], config=config)]).values()
         created.result(TIMEOUT_S)
         produce(bootstrap, "orders")
-        shorter.stop(signal.SIGKILL)
+        shorter.kill()
         produce(bootstrap, "orders")
         mirrored.copy("orders")
         # Now the other replica leads, which lacks half of the records.
-        longer.stop(signal.SIGKILL)
+        longer.kill()
         shorter.start()
         produce(bootstrap, "orders", 5)
         [status] = mirrored.wait_for_partitions("orders", "FAILED")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -115,7 +114,7 @@ def test_nothing_is_overwritten_when_only_kafka_has_some_records(kafka: PlainKaf
     mirrored.copy("split")
     mirrored.pause("split")
     produce(kafka.bootstrap, "split", 50)
-    kafka.stop(signal.SIGKILL)
+    kafka.kill()
     try:
         mirrored.stop("failover", "split")
         assert [each.end_offset for each in mirrored.partitions("split")] == [10]
@@ -149,7 +148,7 @@ def test_copy_is_readable_and_warns_of_missed_deletions_after_kafka_was_away(
     deliver(producer(kafka.bootstrap), "away", [{"key": b"k", "value": b"v"}])
     mirrored.copy("away")
     mirrored.wait(lambda status: status.refreshed_ms is not None, "the settings")
-    kafka.stop(signal.SIGKILL)
+    kafka.kill()
     try:
         mirrored.wait(lambda status: bool(status.topics[0].partitions[0].reason), "the source does not answer")
         assert committed_values(mirrored.target, "away") == [(0, b"v")]

@@ -26,7 +26,6 @@ class KerberosCluster(ClusterProcess):
     """All listeners need a login with Kerberos, also those of the controllers."""
 
     def __init__(self, directory: Path, kerberos: KerberosServer) -> None:
-        self._environment = kerberos.environment
         login = kerberos_login(kerberos, SERVICE)
         super().__init__(
             directory,
@@ -39,11 +38,8 @@ class KerberosCluster(ClusterProcess):
                 "sasl.kerberos.service.name": "kafka",
             },
         )
-
-    def _node(self, node_id: int) -> BrokerProcess:
-        node = super()._node(node_id)
-        node.environment = self._environment
-        return node
+        for node in self.nodes.values():
+            node.environment = kerberos.environment
 
     def wait_until_joined(self) -> None:
         """Does nothing, because it would need a login. The test's client waits for the nodes."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import signal
 import time
 from pathlib import Path
 from typing import Any
@@ -94,7 +93,7 @@ def test_copy_of_a_topic_in_apache_kafka_is_equal_byte_by_byte(tmp_path: Path, k
         mirrored.create("orders|compacted")
         write_transactions(source.bootstrap)
         mirrored.wait_until_copied("orders")
-        source.stop(signal.SIGKILL)
+        source.kill()
         target.kill()
         source.start()
         target.start()

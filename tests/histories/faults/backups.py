@@ -24,7 +24,7 @@ class Backups(Feature):
         return shape.nodes == 1 and not broker.kafka_version
 
     async def work(self) -> None:
-        run, [node] = self.run, self.run.cluster.nodes
+        run, [node] = self.run, self.run.cluster.members
         while await run.goes_on_after(self.random.uniform(4, 15)):
             attempt = run.directory / "unfinished-backup"
             partitions = {name: topic.partitions for name, topic in run.topics.items()}
@@ -39,8 +39,9 @@ class Backups(Feature):
     async def follow_up(self) -> None:
         if self._began is None:
             return
-        run, [node] = self.run, self.run.cluster.nodes
-        node.data_directory = node.directory / "restored"
+        run, [node] = self.run, self.run.cluster.members
+        node.directory /= "restored"
+        node.directory.mkdir()
         status, output = await run.cluster.command("restore", run.directory / "backup", "--data", node.data_directory)
         if status:
             raise Stuck("restore fails", output)
@@ -49,7 +50,7 @@ class Backups(Feature):
         }
         original, run.history = run.history, run.history.as_of(self._began)
         try:
-            node.start()
+            node.begin()
             await self._read_restored()
             run.anomalies += [Anomaly(f"{kind} after a restore", detail) for kind, detail in check(run.history)]
         except Stuck as stuck:

@@ -21,18 +21,18 @@ class Kills(Feature):
         run, random = self.run, self.random
         while await run.goes_on_after(random.uniform(0.5, 8)):
             how = random.choice([self._kill, self._kill, self._kill_process, self._stop, self._pause])
-            nodes = run.cluster.nodes if random.random() < 0.15 else [random.choice(run.cluster.nodes)]
+            nodes = run.cluster.members if random.random() < 0.15 else [random.choice(run.cluster.members)]
             seconds = random.choice([0, 1, 3, 6])
             async with run.nodes_lock:
-                with run.event(f"{how.__name__[1:]} of {[node.id for node in nodes]} for {seconds} s"):
+                with run.event(f"{how.__name__[1:]} of {[node.node_id for node in nodes]} for {seconds} s"):
                     await together(how(node, seconds) for node in nodes)
                 if random.random() > SHARE_OF_FAULTS_DURING_RECOVERY:
                     await run.wait_for_progress()
 
     async def _kill(self, node: Node, seconds: float) -> None:
-        await node.kill()
+        await node.end(signal.SIGKILL)
         await asyncio.sleep(seconds)
-        node.start()
+        node.begin()
 
     async def _kill_process(self, node: Node, seconds: float) -> None:
         """Its supervisor starts it again."""
@@ -44,9 +44,9 @@ class Kills(Feature):
             os.kill(self.random.choice(children), signal.SIGKILL)
 
     async def _stop(self, node: Node, seconds: float) -> None:
-        await node.stop()
+        await node.end(signal.SIGTERM)
         await asyncio.sleep(seconds)
-        node.start()
+        node.begin()
 
     async def _pause(self, node: Node, seconds: float) -> None:
         node.signal(signal.SIGSTOP)

@@ -50,12 +50,12 @@ class Migration(Feature):
 
     async def prepare(self) -> None:
         run, random = self.run, self.random
-        ours = run.cluster.nodes[0].settings
+        ours = run.cluster.members[0].settings
         settings = KAFKA_SETTINGS | {name: ours[name] for name in VERIFIED_SETTINGS if name in ours}
         kafka = Cluster(run.directory / "kafka", KAFKA, Shape(1), settings)
         self._old = old = Run(run.directory, kafka, run.clients, pause_s=0.3)
         old.history, old.now = run.history, run.now
-        await kafka.start()
+        kafka.begin()
         await ending.wait_until_in_sync(old)
         await old.create_topic(LOG, random)
         await old.create_topic(TABLE, random, is_compacted=True)
@@ -104,7 +104,7 @@ class Migration(Feature):
         self._reading = Run(run.directory, old.cluster, run.clients, pause_s=0)
         self._reading.topics = {LOG: old.topics[LOG]}
         await ending.read_all(self._reading, self.random)
-        await old.cluster.close()
+        old.cluster.close()
 
     def check(self, model: LogModel) -> Iterator[Anomaly]:
         for there in self._reading.history.of(FinalLog):
@@ -118,7 +118,7 @@ class Migration(Feature):
 
     async def close(self) -> None:
         if self._old is not None:
-            await self._old.cluster.close()
+            self._old.cluster.close()
 
     async def _use(self, run: Run) -> None:
         random = self.random
@@ -162,7 +162,7 @@ class Migration(Feature):
 
     async def _failure(self, at: Run, *command: str) -> str:
         """Empty if the command succeeds. It bypasses the proxy."""
-        addresses = ",".join(f"127.0.0.1:{node.direct_port}" for node in at.cluster.nodes)
+        addresses = ",".join(f"127.0.0.1:{node.port}" for node in at.cluster.members)
         status, output = await self.run.cluster.command(*command, "-b", addresses)
         return f"{' '.join(command)}: {output}" if status else ""
 

@@ -51,8 +51,8 @@ class Moves(Feature):
         partition = (topic.name, random.randrange(len(topic.partitions)))
         # Coordinators need two replicas in sync, also while a node is down.
         count = cluster.replicas if topic.is_internal else random.randint(min(2, cluster.replicas), cluster.replicas)
-        nodes = random.sample(cluster.nodes, count)
-        replicas = [node.id + NODE_ID_STEP * random.randrange(node.processes) for node in nodes]
+        nodes = random.sample(cluster.members, count)
+        replicas = [node.node_id + NODE_ID_STEP * random.randrange(node.processes) for node in nodes]
         with self.run.event(f"move {partition} to {replicas}"):
             await cluster.administer(lambda client: reassign(client, {partition: replicas}))
             await cluster.administer(lambda client: elect_leaders(client, [partition], unclean=False))

@@ -38,7 +38,7 @@ class Requests(Feature):
         proxy.disturb = self._disturb
         await self.run.ending.wait()
         proxy.disturb = None
-        while proxy.delayed_requests:  # noqa: ASYNC110
+        while proxy.delayed:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
 
     def _disturb(self, key: int, version: int, first_batches: frozenset[object]) -> Disturbance | None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import signal
+
 from histories.cluster import PROCESSES_MAX, Broker, Shape
 from histories.plan import Feature
 
@@ -14,13 +16,13 @@ class Resizing(Feature):
     async def work(self) -> None:
         run, random = self.run, self.random
         while await run.goes_on_after(random.uniform(8, 25)):
-            node = random.choice(run.cluster.nodes)
+            node = random.choice(run.cluster.members)
             count = random.choice([each for each in range(1, PROCESSES_MAX + 1) if each != node.processes])
             async with run.nodes_lock:
-                with run.event(f"restart of {node.id} with {count} processes"):
-                    await (node.stop() if random.random() < 0.5 else node.kill())
-                    node.processes = count
-                    node.start()
+                with run.event(f"restart of {node.node_id} with {count} processes"):
+                    await node.end(signal.SIGTERM if random.random() < 0.5 else signal.SIGKILL)
+                    node.settings["processes"] = str(count)
+                    node.begin()
                 await run.wait_for_progress()
 
     async def finish(self) -> None:
@@ -32,7 +34,7 @@ class Resizing(Feature):
         A replica that moved while its process was down is set aside, and keeps that process from leaving. The log asks
         the operator to move it elsewhere."""
         staying = []
-        for node in self.run.cluster.nodes:
+        for node in self.run.cluster.members:
             for index in range(node.processes, PROCESSES_MAX):
                 directory = node.data_directory / "processes" / str(index)
                 for stray in directory.glob("*-stray"):

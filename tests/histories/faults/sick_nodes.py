@@ -10,8 +10,6 @@ from random import Random
 
 from support.faults import sick_host
 from support.faults.sick_host import delayed
-from support.processes.link_proxy import LinkProxy
-from support.processes.ports import free_ports
 
 from histories import probes
 from histories.cluster import Broker, Node, Shape
@@ -27,6 +25,8 @@ NOTICED_S = 4.0
 # A slow replica stays in sync while `min.insync.replicas` needs it. Probes must then end within their timeout.
 SLOW_SYNC_S = 0.4
 SLOW_LOOKUP_S = 10
+# The nodes reach each other by name.
+HOST = "node-{}.localhost"
 FORGOTTEN_CONNECTIONS_SHARE = 0.15
 # The share of sick nodes that are also paused or killed.
 STANDSTILL_SHARE = 0.25
@@ -37,10 +37,9 @@ class SickNodes(Feature):
 
     def __init__(self, run: Run, random: Random) -> None:
         super().__init__(run, random)
-        self._nodes = run.cluster.nodes
-        self._links = LinkProxy()
+        self._nodes = run.cluster.members
+        self._links = run.cluster.with_links(HOST).links
         sick_host.prepare(self._nodes, run.directory)
-        _connect_through(self._links, self._nodes)
 
     @staticmethod
     def fits(shape: Shape, broker: Broker) -> bool:
@@ -62,9 +61,6 @@ class SickNodes(Feature):
                 await episode()
                 await run.wait_for_progress()
 
-    async def close(self) -> None:
-        self._links.close()
-
     async def _starting(self) -> str:
         return "" if await asyncio.to_thread(probes.states, self._nodes) else "a node without faults does not answer"
 
@@ -77,7 +73,7 @@ class SickNodes(Feature):
         chosen = random.sample(list(sicknesses), random.choice([1, 1, 2]))
         with contextlib.ExitStack() as faults:
             for name in chosen:
-                faults.enter_context(run.event(f"{name} of {victim.id}"))
+                faults.enter_context(run.event(f"{name} of {victim.node_id}"))
                 faults.enter_context(sicknesses[name])
                 await asyncio.sleep(random.uniform(0, 2))
             if random.random() < FORGOTTEN_CONNECTIONS_SHARE:
@@ -97,26 +93,28 @@ class SickNodes(Feature):
             "hung syncs": delayed([victim], "syncs"),
             "hung writes": delayed([victim], "writes"),
             "slow syncs": delayed([victim], "syncs", SLOW_SYNC_S),
-            "slow name": delayed([one, other], _name_of(victim), SLOW_LOOKUP_S),
-            "cut links": links.cut(victim.id, one.id, other.id),
-            f"cut link to {one.id}": links.cut(victim.id, one.id),
-            f"lost output to {one.id}": links.holding(lambda flow: (flow.sender, flow.receiver) == (victim.id, one.id)),
-            "lost input": links.holding(lambda flow: flow.receiver == victim.id),
+            "slow name": delayed([one, other], HOST.format(victim.node_id), SLOW_LOOKUP_S),
+            "cut links": links.cut(victim.node_id, one.node_id, other.node_id),
+            f"cut link to {one.node_id}": links.cut(victim.node_id, one.node_id),
+            f"lost output to {one.node_id}": links.holding(
+                lambda flow: (flow.sender, flow.receiver) == (victim.node_id, one.node_id)
+            ),
+            "lost input": links.holding(lambda flow: flow.receiver == victim.node_id),
         }
 
     async def _bring_to_standstill(self, victim: Node, faults: contextlib.ExitStack) -> None:
         how = self.random.choice(["kill", "pause"])
-        faults.enter_context(self.run.event(f"{how} of {victim.id}"))
+        faults.enter_context(self.run.event(f"{how} of {victim.node_id}"))
         if how == "kill":
-            await victim.kill()
-            faults.callback(victim.start)
+            await victim.end(signal.SIGKILL)
+            faults.callback(victim.begin)
         else:
             victim.signal(signal.SIGSTOP)
             faults.callback(victim.signal, signal.SIGCONT)
 
     async def _controller_away(self) -> None:
         await self._require_writes(self._nodes)
-        ports = {node.controller_port for node in self._nodes}
+        ports = set(self.run.cluster.controller_ports.values())
         with self.run.event("no controller can be reached"), self._links.holding(lambda flow: flow.port in ports):
             await asyncio.sleep(NOTICED_S)
             # A change that only some nodes have received must wait for a controller.
@@ -140,7 +138,7 @@ class SickNodes(Feature):
     # --- checks ---
 
     async def _require_writes(self, healthy: Sequence[Node], excused: Sequence[int] = ()) -> None:
-        run, ids = self.run, {node.id for node in healthy}
+        run, ids = self.run, {node.node_id for node in healthy}
         waiting = set(range(probes.PARTITIONS)) - set(excused)
         with run.event(f"wait for writes on {sorted(ids)}") as event:
             while True:
@@ -160,25 +158,5 @@ class SickNodes(Feature):
     async def _require_no_writes(self, cut_off: Sequence[Node]) -> None:
         for node in cut_off:
             if accepted := await asyncio.to_thread(probes.accepted, node, 1):
-                detail = f"node {node.id} acknowledges for partitions {sorted(accepted)} at {self.run.now():.0f} s"
+                detail = f"node {node.node_id} acknowledges for partitions {sorted(accepted)} at {self.run.now():.0f} s"
                 self.run.anomalies.append(Anomaly("stale leader", detail))
-
-
-def _connect_through(links: LinkProxy, nodes: Sequence[Node]) -> None:
-    """Change the settings of nodes that have not started yet, so that they reach each other by name and by proxy."""
-
-    def address(node: Node, port: int) -> str:
-        return f"{_name_of(node)}:{links.listen(node.id, port)}"
-
-    controllers = {node.id: address(node, node.controller_port) for node in nodes}
-    for node, port in zip(nodes, free_ports(len(nodes)), strict=True):
-        settings = node.settings
-        settings["listeners"] += f",NODES://127.0.0.1:{port}"
-        settings["advertised.listeners"] += f",NODES://{address(node, port)},CONTROLLER://{controllers[node.id]}"
-        settings["listener.security.protocol.map"] += ",NODES:PLAINTEXT"
-        settings["inter.broker.listener.name"] = "NODES"
-        settings["controller.quorum.voters"] = ",".join(f"{id}@{each}" for id, each in controllers.items())
-
-
-def _name_of(node: Node) -> str:
-    return f"node-{node.id}.localhost"

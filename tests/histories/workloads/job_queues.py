@@ -72,7 +72,7 @@ class JobQueues(Feature):
 
         await run.until_none("queue is not created", lambda: run.cluster.administer(create))
         # It bypasses the proxy. Other workloads test producers.
-        direct = ",".join(f"127.0.0.1:{node.direct_port}" for node in run.cluster.nodes)
+        direct = ",".join(f"127.0.0.1:{node.port}" for node in run.cluster.members)
         self._producer = Producer({"bootstrap.servers": direct, "enable.idempotence": True, "log_level": 0})
 
     async def work(self) -> None:
@@ -206,7 +206,7 @@ class JobQueues(Feature):
             for headers in (dict(letter.headers) for letter in letters):
                 ledger = self._ledgers[int(headers["__dlq.errors.partition"])]
                 ledger.dead_letters.add(int(headers["__dlq.errors.offset"]))
-        logs = "".join(node.log_path.read_text(errors="replace") for node in self.run.cluster.nodes)
+        logs = "".join(node.log_path.read_text(errors="replace") for node in self.run.cluster.members)
         starts, offsets, shown = first_offsets(client, PARTITIONS), share_offsets(client, GROUP), []
         for partition, ledger in zip(PARTITIONS, self._ledgers, strict=True):
             ledger.log_start = starts[partition]

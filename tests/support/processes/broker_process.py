@@ -8,10 +8,11 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import IO, Self
 
+from millstream.broker.config.node_settings import NODE_ID_STEP
 from support.processes.broker_starter import RunningProcess, broker_starter
 from support.processes.node_logs import node_logs
 from support.processes.ports import free_ports
@@ -25,8 +26,8 @@ class BrokerProcess:
     """`start` returns when the broker is ready. `kill` sends SIGKILL, `stop` sends SIGTERM.
 
     `settings` use Kafka's names. `source` is the directory of the code to run, if it is not this checkout.
-    `environment` replaces that of the tests. `launcher` is a command that runs the broker's. A restart keeps the port,
-    so that clients can reconnect.
+    `command` is the `millstream` of another installation. `environment` replaces that of the tests. `launcher` is a
+    command that runs the broker's. A restart keeps the port, so that clients can reconnect.
     """
 
     def __init__(self, directory: Path, settings: dict[str, str] | None = None, *, port: int = 0) -> None:
@@ -38,6 +39,7 @@ class BrokerProcess:
         }
         self.port = port or free_ports(1)[0]
         self.source: Path | None = None
+        self.command: Sequence[str] = ()
         self.environment: dict[str, str] | None = None
         self.launcher: list[str] = []
         self.process: RunningProcess | None = None
@@ -50,6 +52,16 @@ class BrokerProcess:
     @property
     def data_directory(self) -> Path:
         return self.directory / "data"
+
+    @property
+    def node_id(self) -> int:
+        return int(self.settings.get("node.id", 1))
+
+    @property
+    def broker_ports(self) -> dict[int, int]:
+        """By broker id. With several processes, each one is a broker, and has the next port."""
+        processes = range(int(self.settings.get("processes", 1)))
+        return {self.node_id + NODE_ID_STEP * index: self.port + index for index in processes}
 
     def begin(self) -> RunningProcess:
         """Start it without waiting until it is ready."""
@@ -66,16 +78,19 @@ class BrokerProcess:
         return self
 
     def _run(self, log: IO[bytes]) -> RunningProcess:
-        if self.source is None and self.environment is None and not self.launcher:
+        if self.source is None and self.environment is None and not self.launcher and not self.command:
             return broker_starter().start(self._arguments(), log.fileno())
         # Versions before the package `millstream` ran as `python -m broker`.
         is_former = self.source is not None and not (self.source / "millstream").exists()
+        command = [sys.executable, "-m", "broker" if is_former else "millstream"]
+        if self.command:
+            command = ["env", "-u", "PYTHONPATH", *self.command]  # the path may name this checkout
         return subprocess.Popen(
-            [*self.launcher, sys.executable, "-m", "broker" if is_former else "millstream", *self._arguments()],
+            [*self.launcher, *command, *self._arguments()],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=log,
-            cwd=self.source,
+            cwd=self.directory if self.command else self.source,
             env=self.environment,
         )
 
@@ -125,8 +140,8 @@ class BrokerProcess:
             process.wait()
             raise AssertionError(f"the broker did not stop:\n{self.log_text()[-4000:]}") from None
         finally:
-            assert process.stdout is not None
-            process.stdout.close()
+            if process.stdout is not None:
+                process.stdout.close()
 
     def restart(self) -> BrokerProcess:
         self.stop()

@@ -9,36 +9,32 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 from millstream.protocol import ErrorCode
 from millstream.protocol.messages.topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
-from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 from support.processes.console_client import ConsoleClient, console_url
-from support.processes.ports import free_ports
 from support.processes.raw_client import RawClient
 
 TIMEOUT_S = 60
 PASSWORD = "secret"
 USERS = "org.apache.kafka.common.security.plain.PlainLoginModule required " + " ".join(
-    f'user_{name}="{PASSWORD}"' for name in ("admin", "alice", "bob", "carol", "dave", "erin")
+    f'user_{name}="{PASSWORD}"' for name in ("admin", "alice", "bob", "carol", "dave", "erin", "operator")
 )
 
 
 class SecuredCluster(ClusterProcess):
-    """Nodes and Kafka clients need no login. Users log in at `login_ports`."""
+    """Nodes and Kafka clients need no login. Users log in at `login_ports`, or `addresses`."""
 
     def __init__(self, directory: Path, count: int = 3, settings: dict[str, str] | None = None) -> None:
-        self.login_ports = dict(enumerate(free_ports(count), 1))
-        super().__init__(directory, count, {"offsets.topic.num.partitions": "3", **(settings or {})})
-
-    def _node(self, node_id: int) -> BrokerProcess:
-        node = super()._node(node_id)
-        node.settings["authorizer.class.name"] = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
-        node.settings["super.users"] = "User:ANONYMOUS;User:admin"
-        node.settings["listeners"] += f",SASL_PLAINTEXT://127.0.0.1:{self.login_ports[node_id]}"
-        node.settings["sasl.enabled.mechanisms"] = "PLAIN"
-        node.settings["listener.name.sasl_plaintext.plain.sasl.jaas.config"] = f"{USERS};"
-        if node_id == 1:
-            node.settings["admin.port"] = "0"
-        return node
+        own = {
+            "offsets.topic.num.partitions": "3",
+            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "super.users": "User:ANONYMOUS;User:admin",
+            "sasl.enabled.mechanisms": "PLAIN",
+            "listener.name.sasl_plaintext.plain.sasl.jaas.config": f"{USERS};",
+        }
+        super().__init__(directory, count, own | (settings or {}))
+        self.login_ports = self.add_listener("SASL_PLAINTEXT", "SASL_PLAINTEXT")
+        self.addresses = [f"127.0.0.1:{port}" for port in self.login_ports.values()]
+        self.nodes[1].settings["admin.port"] = "0"
 
     def console(self, user: str) -> ConsoleClient:
         return ConsoleClient(console_url(self.nodes[1].log_path), (user, PASSWORD))

@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import shutil
 import socket
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import closing
 from typing import NamedTuple
 
 from millstream.broker.client.client import Bootstrap, Client
 from millstream.broker.client.registry import RegistryClient
-from millstream.broker.config.node_settings import NODE_ID_STEP, PROCESSES_DIRECTORY
+from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
 from millstream.broker.security.client import ClientSecurity, login_with
 from millstream.broker.tools.processes.moves import SPREAD_FILE
-from millstream.protocol.messages.quorum import DescribeQuorumRequest, DescribeQuorumResponse
 from support.manual import PAGES, settings_of
 from support.mirrors import connected
 from support.processes.broker_process import BrokerProcess
+from support.processes.cluster_process import ClusterProcess
 from support.processes.ports import free_run_of_ports
 from support.rehearsal.commands import Section, millstream
 from support.waiting import DEADLINE_S, wait_until
@@ -44,7 +43,6 @@ class Node(BrokerProcess):
 
     def __init__(self, directory, node_id, settings):
         super().__init__(directory, settings | {"node.id": str(node_id)})
-        self.node_id = node_id
         self.take_new_ports()
 
     def take_new_ports(self):
@@ -66,7 +64,7 @@ class Node(BrokerProcess):
 
     @property
     def broker_ids(self):
-        return [self.node_id + NODE_ID_STEP * index for index in range(int(self.settings["processes"]))]
+        return list(self.broker_ports)
 
     def replica(self, partition):
         """The directory of a partition, in whichever process has it, or None."""
@@ -89,21 +87,24 @@ class Node(BrokerProcess):
         wait_until(lambda: not any(map(_listens, (self.port, self.port + 1))), "all processes have ended")
 
 
-class Cluster(ExitStack):
+class Cluster(ClusterProcess):
     """Node 1 stays through every procedure, so clients and commands begin there.
 
     A single node has no settings of a quorum, as by default. A fourth node is only a broker."""
 
     def __init__(self, directory, shape, settings):
-        super().__init__()
+        super().__init__(directory, count=0)
         directory.mkdir()
-        settings = (REPLICATION if shape.nodes > 1 else {}) | settings
-        self.directory, self.shape, self.settings, self.nodes = directory, shape, settings, {}
+        self.shape, self.settings = shape, (REPLICATION if shape.nodes > 1 else {}) | settings
         voters = [self.new_node(node_id) for node_id in range(1, min(shape.nodes, VOTERS_MAX) + 1)]
         if shape.nodes > 1:
             self.configure_voters(*voters)
         if shape.nodes > VOTERS_MAX:
             self.add_node(shape.nodes, "broker")
+
+    def __enter__(self):
+        """A rehearsal starts the nodes itself."""
+        return self
 
     def new_node(self, node_id):
         settings = self.settings | {"processes": str(self.shape.processes)}
@@ -169,14 +170,7 @@ class Cluster(ExitStack):
     # --- starts and stops -------------------------------------------------------------------------------------------
 
     def start(self):
-        """Start all stopped nodes at once, because a node is ready only when most controllers run."""
-        with ThreadPoolExecutor(len(self.nodes)) as pool:
-            list(pool.map(Node.start, [node for node in self.nodes.values() if node.process is None]))
-        self.wait_until_applied()
-
-    def kill(self):
-        for node in self.nodes.values():
-            node.kill()
+        super().start().wait_until_applied()
 
     def lose_disks(self, *nodes):
         for node in nodes:
@@ -185,22 +179,18 @@ class Cluster(ExitStack):
             shutil.rmtree(node.data_directory)
 
     def wait_until_applied(self):
-        """Wait until every running process knows the others, and has applied all changes of the metadata until now."""
-        running = [node for node in self.nodes.values() if node.process is not None]
-        broker_ids = {broker_id for node in running for broker_id in node.broker_ids}
-        for port in (node.port + index for node in running for index in range(len(node.broker_ids))):
-            with connected(f"{HOST}:{port}") as client:
-                wait_until(lambda: _has_caught_up(client) and broker_ids <= set(client.brokers()), "all have joined")
+        """Also until every running process knows the others."""
+        super().wait_until_applied()
+        self.wait_until_joined()
+
+    def _running(self):
+        """A node that has ended by itself fails the wait."""
+        return [node_id for node_id, node in self.nodes.items() if node.process is not None]
 
     def wait_until_healthy(self):
         wait_until(lambda: all(map(Node.has_spread_partitions, self.nodes.values())), "the processes have moved all")
         self.wait_until_applied()
         wait_until(lambda: millstream("cluster health", self).returncode == 0, "a healthy cluster")
-
-
-def _has_caught_up(client):
-    """The controller answers this request. Its response waits until the broker has applied as much metadata."""
-    return not client.send_to_any(DescribeQuorumRequest(topics=[]), DescribeQuorumResponse, max_version=0).error_code
 
 
 def _listens(port):

@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 from support.mirrors import NAME
 from support.mirrors.on_threads import TopicMirror
-from support.mirrors.proxy import Proxied
+from support.mirrors.proxy import Proxied, proxy_listeners
 from support.processes.ports import free_ports
 from support.thread_node import ThreadNode
 from support.tiering.offsets import listed_offset
@@ -31,13 +31,9 @@ from millstream.protocol.messages.list_offsets import EARLIEST, EARLIEST_LOCAL, 
 def proxied(tmp_path_factory):
     """A node, and a proxy through which it also reaches itself."""
     node = ThreadNode(tmp_path_factory.mktemp("proxied"))
-    direct, (internal, advertised) = node.settings["listeners"], free_ports(2)
-    node.settings |= {
-        "listeners": f"{direct},PROXY://127.0.0.1:{internal}",
-        "advertised.listeners": f"{direct},PROXY://127.0.0.1:{advertised}",
-        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,PROXY:PLAINTEXT",
-        "inter.broker.listener.name": "PROXY",
-    }
+    internal, advertised = free_ports(2)
+    node.settings |= proxy_listeners(int(node.bootstrap.rpartition(":")[2]), internal, advertised)
+    node.settings["inter.broker.listener.name"] = "PROXY"
     with closing(Proxied(node.bootstrap, advertised, internal)) as proxy, node:
         yield node, proxy
 
