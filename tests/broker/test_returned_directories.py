@@ -14,6 +14,7 @@ from support.log import batch, records_of
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.raw_client import RawClient
 
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 
@@ -43,6 +44,7 @@ def test_directory_that_was_put_back_keeps_its_records(start_broker: StartBroker
     directory, elsewhere = broker.data_directory / "orders-0", broker.data_directory.parent / "elsewhere"
     directory.rename(elsewhere)
     broker.start()
+    assert run(["partitions", "elect-leaders", "orders:0", "--unclean", "--yes", "-b", broker.bootstrap]) == 0
     produce(broker, b"meanwhile")
     end(broker)
 
