@@ -66,8 +66,9 @@ def list_all(
         "producer_id": "PRODUCER ID",
         "coordinator": "COORDINATOR",
     }
-    show_rows(rows, columns=columns, as_json=as_json, empty="There are no transactional ids.")
-    warn_if_incomplete(client, TRANSACTION_STATE, "transactional ids may be missing")
+    show_rows(rows, columns=columns, as_json=as_json, empty="No transactional id was found.")
+    if warn_if_incomplete(client, TRANSACTION_STATE, "transactional ids may be missing"):
+        raise ClientError("the list is incomplete: run this again when the cluster is healthy")
 
 
 @app.command("describe", cls=KafkaCommand)

@@ -214,8 +214,7 @@ def _explained(client: Client, description: GroupDescription, rows: list[Row], u
 
 def _show_state(description: GroupDescription, rows: list[Row], queue: Queue | None, uncommitted: Uncommitted) -> None:
     state = "paused" if queue is not None and queue.is_paused else description.state
-    is_known = bool(uncommitted) or any(row["lag"] is not None or row.get("end") is not None for row in rows)
-    lag = _total_lag(rows, uncommitted) if is_known else None
+    lag = _total_lag(rows, uncommitted)
     show(
         f"{description.group}  {state}  {counted(len(description.members), 'member')}  "
         f"{description.assignor or 'no assignor'}  coordinator {description.coordinator}  "
@@ -271,8 +270,9 @@ def _show_uncommitted(group: GroupDescription, rows: list[Row], uncommitted: Unc
 
 
 def _total_lag(rows: list[Row], uncommitted: Uncommitted) -> int | None:
-    """None if a partition has no leader, so that the end of its records is unknown."""
-    if any(row.get("end", 0) is None for row in rows):
+    """None if the group has no position in any partition, or if a partition has no leader and so no known end."""
+    has_position = bool(uncommitted) or any(row["lag"] is not None or row.get("end") is not None for row in rows)
+    if not has_position or any(row.get("end", 0) is None for row in rows):
         return None
     return sum(lag for row in rows if isinstance(lag := row["lag"], int)) + sum(map(len, uncommitted.values()))
 

@@ -320,6 +320,7 @@ def test_group_and_its_offsets_are_deleted(millstream: Run, lines: Callable[...,
 
     millstream("groups", "delete-offsets", "forgetter", "-t", "forgotten")
     assert millstream("groups", "describe", "forgetter").endswith("lag unknown\n")
+    assert millstream("groups", "describe", "forgetter", "--json")[0]["lag"] is None
     assert millstream("consume", "forgotten", "-g", "forgetter") == "one\n"
 
     millstream("groups", "delete", "forgetter")

@@ -63,8 +63,8 @@ def test_lists_warn_and_the_overview_names_the_cause_when_a_coordinator_is_dead(
         wait_until(lambda: "Without a leader" in console.page("/"))
         address = ["-b", console.view("/")["nodes"][0]["address"]]
 
-        for command, code in (("groups", 1), ("transactions", 0)):
-            assert run([command, "list", *address]) == code
+        for command in ("groups", "transactions"):
+            assert run([command, "list", *address]) == 1
             assert "may be missing" in capfd.readouterr().err
         for command in (["reset-offsets", "--all-topics", "--to-earliest", "--execute"], ["delete"]):
             assert run(["groups", *command, "--all-groups", *address]) == 1
