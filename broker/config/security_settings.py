@@ -165,8 +165,8 @@ class SecuritySettings:
     )
     ssl_enabled_protocols: tuple[str, ...] = listing(
         ("TLSv1.2", "TLSv1.3"),
-        "The versions of TLS.",
-        choices=("TLSv1.2", "TLSv1.3"),
+        "The versions of TLS. As in Kafka, those before TLSv1.2 are never used, so the list needs a newer one.",
+        choices=("TLSv1.3", "TLSv1.2", "TLSv1.1", "TLSv1", "SSLv3", "SSLv2Hello"),
         update=UpdateMode.CLUSTER_WIDE,
     )
     ssl_cipher_suites: tuple[str, ...] = listing(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import ssl
 import time
 from collections.abc import Callable, Mapping
@@ -25,9 +24,6 @@ def provider_client(url: str, options: Mapping[str, str], *, follows_redirects: 
 
     The stores of listeners do not count: their authorities are trusted for clients, and not for signing keys."""
     ours = {name: value for name, value in options.items() if name.startswith("ssl.")}
-    # Lists for Java often include versions before TLS 1.2, which are never used.
-    if versions := re.findall(r"TLSv1\.[23]", ours.pop("ssl.enabled.protocols", "")):
-        ours["ssl.enabled.protocols"] = ",".join(versions)
     has_own_tls = ours and url.lower().startswith("https:")
     tls = client_context(security_of("PROVIDER", "SSL", ours).settings) if has_own_tls else None
     return HttpClient(timeout_s=TIMEOUT_S, tls=tls, uses_proxy=True, follows_redirects=follows_redirects)

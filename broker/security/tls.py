@@ -132,7 +132,9 @@ def client_context(settings: SecuritySettings) -> ssl.SSLContext:
 
 
 def _set_versions(context: ssl.SSLContext, settings: SecuritySettings) -> None:
-    versions = [_VERSIONS[name] for name in settings.ssl_enabled_protocols]
+    versions = [_VERSIONS[name] for name in settings.ssl_enabled_protocols if name in _VERSIONS]
+    if not versions:
+        raise ConfigError(f"ssl.enabled.protocols needs {' or '.join(_VERSIONS)}", key="ssl.enabled.protocols")
     context.minimum_version, context.maximum_version = min(versions), max(versions)
     older, newer = suites_by_version(settings.ssl_cipher_suites)
     if not older and not newer:

@@ -97,6 +97,15 @@ def test_only_enabled_versions_of_tls_are_used(tmp_path):
     assert handshake(tmp_path, "node", {"ssl.enabled.protocols": "TLSv1.2"}) == "TLSv1.2"
 
 
+def test_versions_before_tls_1_2_are_accepted_in_the_list_but_never_used(tmp_path):
+    vendors = {"ssl.enabled.protocols": "TLSv1.2,TLSv1.1,TLSv1"}
+
+    assert handshake(tmp_path, "node", vendors) == "TLSv1.2"
+    assert client_context(settings_of(vendors)).minimum_version == ssl.TLSVersion.TLSv1_2
+    with pytest.raises(ConfigError, match=r"needs TLSv1\.2 or TLSv1\.3"):
+        client_context(settings_of({"ssl.enabled.protocols": "TLSv1.1,TLSv1"}))
+
+
 def test_certificate_of_another_host_is_accepted_only_without_identification(tmp_path):
     with pytest.raises(ssl.SSLCertVerificationError):
         handshake(tmp_path, "other", {})
