@@ -137,20 +137,25 @@ def _add_files(environ: Mapping[str, str], settings: dict[str, str]) -> None:
             settings[key] = _read(variable, os.path.join(SECRETS_DIRECTORY, environ[variable]))
 
 
-def _add_jaas_file(environ: Mapping[str, str], listeners: Mapping[str, str], settings: dict[str, str]) -> None:
+def jaas_file_of(environ: Mapping[str, str]) -> tuple[str, Mapping[str, Sequence[str]]]:
+    """The path and the sections of the JAAS file in KAFKA_OPTS. Both are empty without one. Raises ConfigError."""
     try:
         options = shlex.split(environ.get("KAFKA_OPTS", ""))
     except ValueError:
         raise ConfigError("KAFKA_OPTS: a quotation mark does not end", key=None) from None
     paths = [each.removeprefix(_JAAS_OPTION) for each in options if each.startswith(_JAAS_OPTION)]
     if not paths or (paths[-1] == _BITNAMI_JAAS_FILE and not os.path.lexists(paths[-1])):
-        return
-    sections = parse_jaas_file(_read("KAFKA_OPTS", paths[-1]), origin=paths[-1])
+        return "", {}
+    return paths[-1], parse_jaas_file(_read("KAFKA_OPTS", paths[-1]), origin=paths[-1])
+
+
+def _add_jaas_file(environ: Mapping[str, str], listeners: Mapping[str, str], settings: dict[str, str]) -> None:
+    path, sections = jaas_file_of(environ)
     for name, protocol in listeners.items():
         modules = sections.get(f"{name}.KafkaServer", sections.get("KafkaServer", ()))
         if protocol.startswith("SASL_"):
             for text in modules:
-                kind = parse_jaas(paths[-1], text).kind
+                kind = parse_jaas(path, text).kind
                 settings.update(
                     {_jaas_key(name, mechanism): text for mechanism, needed in MECHANISMS.items() if needed == kind}
                 )

@@ -8,7 +8,7 @@ Read `login.py` first for authentication, and `authorizer.py` for authorization.
 | `tls.py`, `key_stores.py` | TLS contexts from Kafka's settings and files |
 | `permissions.py`, `acls.py`, `authorizer.py`, `audit.py` | what a request needs, who may do it, and the log of that |
 | `quotas.py` | measures clients, and calculates how long they are throttled |
-| `client.py`, `client_config.py` | the client's side, for nodes and commands |
+| `client.py`, `client_config.py`, `config_providers.py` | the client's side, for nodes and commands |
 """
 
 from millstream.broker.security.acls import (

@@ -7,14 +7,16 @@ connection are ignored, because such files are often shared with other clients.
 from __future__ import annotations
 
 import logging
+import os
 import ssl
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 
 from millstream.broker.config import ConfigError, SecuritySettings
+from millstream.broker.config.image_environment import jaas_file_of
 from millstream.broker.config.jaas import KERBEROS, OAUTHBEARER, LoginModule, parse_jaas
-from millstream.broker.config.listener_security import security_of
+from millstream.broker.config.listener_security import MECHANISMS, security_of
 from millstream.broker.config.listeners import SECURITY_PROTOCOLS
 from millstream.broker.config.properties import read_properties_file
 from millstream.broker.security.client import (
@@ -24,6 +26,7 @@ from millstream.broker.security.client import (
     login_with,
     login_with_kerberos,
 )
+from millstream.broker.security.config_providers import fill_placeholders
 from millstream.broker.security.login import ClientExchange
 from millstream.broker.security.tls import client_context, read_client_key, read_trust_store
 
@@ -40,6 +43,7 @@ __all__ = [
 
 logger = logging.getLogger(__name__)
 
+_OF_CONNECTION = ("security.protocol", "sasl.", "ssl.")
 _KEY, _CHAIN = "ssl.keystore.key", "ssl.keystore.certificate.chain"
 _LIBRDKAFKA_KEYS = {
     "sasl.mechanisms": "sasl.mechanism",
@@ -140,11 +144,7 @@ def portable_settings(path: str) -> dict[str, str]:
     """The settings of the connection, with the content of key and trust stores in place of their paths.
 
     A broker can use them without the files. Raises ConfigError."""
-    settings = {
-        key: value
-        for key, value in client_settings(path).items()
-        if key.startswith(("security.protocol", "sasl.", "ssl."))
-    }
+    settings = {key: value for key, value in client_settings(path).items() if key.startswith(_OF_CONNECTION)}
     stores = _tls_settings(settings)
     own, trusted = read_client_key(stores), read_trust_store(stores)
     settings = {
@@ -197,8 +197,9 @@ def client_settings(
     for warning in warnings:
         logger.warning("%s", warning)
     origin = path or "the command line"
+    given = {**found, **(overrides or {})}
     # Like Kafka, ignore the blanks around a value.
-    settings = {_LIBRDKAFKA_KEYS.get(key, key): value.strip() for key, value in {**found, **(overrides or {})}.items()}
+    settings = {_LIBRDKAFKA_KEYS.get(key, key): _filled(given, key, origin).strip() for key in given}
     if "security.protocol" not in settings and any(v and k.startswith(_LOGINS_AND_STORES) for k, v in settings.items()):
         sentence = f"{origin} has no security.protocol, so connections have no login and no TLS"
         if not like_kafka:
@@ -210,7 +211,26 @@ def client_settings(
     if protocol.endswith("SSL"):
         _refuse(settings, _UNSUPPORTED_WITH_TLS, origin, "remove it")
         _read_own_certificate(settings, origin)
+    if protocol.startswith("SASL_") and not settings.keys() & {"sasl.jaas.config", "sasl.username"}:
+        settings |= _login_in_jaas_file(settings.get("sasl.mechanism", "GSSAPI"))
     return settings
+
+
+def _filled(settings: Mapping[str, str], key: str, origin: str) -> str:
+    try:
+        return fill_placeholders(settings, settings[key])
+    except ConfigError as error:
+        if key.startswith(_OF_CONNECTION):
+            raise ConfigError(f"{origin}: {key}: {error}", key=None) from None
+        return settings[key]  # as in Kafka: the file may be shared with an application that has other providers
+
+
+def _login_in_jaas_file(mechanism: str) -> dict[str, str]:
+    """The login that Kafka's tools find in the section KafkaClient of the JAAS file in KAFKA_OPTS, if any."""
+    path, sections = jaas_file_of(os.environ)
+    modules = sections.get("KafkaClient", ())
+    fitting = [text for text in modules if parse_jaas(path, text).kind == MECHANISMS.get(mechanism)]
+    return {"sasl.jaas.config": (fitting or modules)[0]} if modules else {}
 
 
 def _refuse(settings: Mapping[str, str], keys: tuple[str, ...], origin: str, advice: str) -> None:
@@ -242,5 +262,8 @@ def _user_and_password(path: str, settings: dict[str, str]) -> tuple[str, str]:
         login = module.login or login
     user, password = login
     if user is None or password is None:
-        raise ConfigError(f"{path}: set username and password in sasl.jaas.config", key=None)
+        advice = "username and password in sasl.jaas.config, or sasl.username and sasl.password"
+        if module is None and (user, password) != (None, None):
+            advice = "both sasl.username and sasl.password"
+        raise ConfigError(f"{path}: set {advice}", key=None)
     return user, password

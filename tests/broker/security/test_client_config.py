@@ -10,6 +10,7 @@ from support.network.certificates import Identity, write_key_store
 from millstream.broker.config import ConfigError
 from millstream.broker.config.properties import escape_value
 from millstream.broker.security.client_config import (
+    client_security,
     client_settings,
     librdkafka_settings,
     portable_settings,
@@ -106,3 +107,84 @@ def test_file_without_tls_and_login_may_have_unused_settings(tmp_path, lines):
 def test_kafkas_tools_ignore_a_login_without_a_protocol(caplog):
     assert client_settings(None, {"sasl.username": "a"}, like_kafka=True)["security.protocol"] == "PLAINTEXT"
     assert "has no security.protocol" in caplog.text
+
+
+# --- placeholders, and the JAAS file in KAFKA_OPTS ---
+
+PLAIN = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"}
+PROVIDERS = {"config.providers": "env, secrets,dir,vault"} | {
+    f"config.providers.{name}.class": f"org.apache.kafka.common.config.provider.{kind}ConfigProvider"
+    for name, kind in {"env": "EnvVar", "secrets": "File", "dir": "Directory", "vault": "Vault"}.items()
+}
+
+
+@pytest.fixture
+def password_from(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("SHOP_PASSWORD", "open-sesame")
+    Path("shop.properties").write_bytes(b"\xef\xbb\xbfpassword=open-sesame\r\n")
+    Path("password").write_text("open-sesame\n")
+    login = PLAIN | {"sasl.username": "shop"}
+    return lambda text, settings: client_settings(None, login | settings | {"sasl.password": text})["sasl.password"]
+
+
+@pytest.mark.parametrize(
+    ("text", "limit"),
+    [
+        ("${env:SHOP_PASSWORD}", {}),
+        ("${env:SHOP_PASSWORD}", {"config.providers.env.param.allowlist.pattern": "^SHOP_.*"}),
+        ("${secrets:shop.properties:password}", {"config.providers.secrets.param.allowed.paths": "/nowhere,."}),
+        ("${dir:.:password}", {"group.id": "${vault:shop:group}"}),
+    ],
+)
+def test_placeholder_is_filled_by_its_provider(password_from, text, limit):
+    assert password_from(text, PROVIDERS | limit) == "open-sesame"
+
+
+@pytest.mark.parametrize(
+    ("text", "settings", "cause"),
+    [
+        ("${env:SHOP_PASSWORD}", {}, "needs env in config.providers"),
+        ("${env:OTHER}", PROVIDERS, "OTHER is not set"),
+        ("${env:OTHER:open-sesame}", PROVIDERS, "no default"),
+        ("${env:SHOP_PASSWORD}", PROVIDERS | {"config.providers.env.param.allowlist.pattern": "SHOP"}, "not allow"),
+        ("${secrets:shop.properties:other}", PROVIDERS, "does not contain the key other"),
+        ("${secrets:shop.properties}", PROVIDERS, "a colon and a key"),
+        ("${dir:.:other}", PROVIDERS, "other cannot be read"),
+        ("${dir:.:password}", PROVIDERS | {"config.providers.dir.param.allowed.paths": "/nowhere"}, "not allow"),
+        ("${vault:shop:password}", PROVIDERS, "vault.class must be one of"),
+    ],
+)
+def test_placeholder_without_a_value_is_never_sent_as_the_password(password_from, text, settings, cause):
+    with pytest.raises(ConfigError, match=cause) as refused:
+        password_from(text, settings)
+
+    assert "sasl.password" in str(refused.value) and "open-sesame" not in str(refused.value)
+
+
+@pytest.mark.parametrize("text", ["a${b}", "${x:y}z", "${env"])
+def test_password_that_only_resembles_a_placeholder_is_kept(password_from, text):
+    assert password_from(text, PROVIDERS) == password_from(text, {}) == text
+
+
+def test_login_comes_from_the_jaas_file_unless_the_settings_have_one(tmp_path, monkeypatch):
+    package = "org.apache.kafka.common.security"
+    (tmp_path / "jaas.conf").write_text(
+        f'KafkaServer {{ {package}.plain.PlainLoginModule required username="node" password="x"; }};\n'
+        f'KafkaClient {{ {package}.scram.ScramLoginModule required username="scram" password="x";\n'
+        f'  {package}.plain.PlainLoginModule required username="plain" password="x"; }};\n'
+    )
+    monkeypatch.setenv("KAFKA_OPTS", f"-Xmx1g -Djava.security.auth.login.config={tmp_path}/jaas.conf")
+
+    def user(settings):
+        return client_security(client_settings(None, PLAIN | settings), "").user
+
+    assert user({}) == "plain"
+    assert user({"sasl.mechanism": "SCRAM-SHA-512"}) == "scram"
+    assert user({"sasl.jaas.config": LOGIN.partition("=")[2]}) == "a"
+    assert user({"sasl.username": "own", "sasl.password": "x"}) == "own"
+
+
+def test_missing_password_is_asked_for_by_the_key_that_fits_the_user():
+    with pytest.raises(ConfigError, match=r"set both sasl\.username and sasl\.password"):
+        client_security(PLAIN | {"sasl.username": "shop"}, "kcat.conf")
