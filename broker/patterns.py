@@ -1,10 +1,8 @@
-"""Regular expressions of clients. Reading and matching them blocks the event loop, so both have limits.
+"""Regular expressions in requests and settings, with a limit for their size and for the time of their matches.
 
-The compiler writes out every repetition {n}. Without a limit, a short pattern such as ((a{1000}){1000}){1000} would
-need all memory.
-
-Kafka's patterns have the syntax of RE2/J. The package `regex` reads most of it, and more. A pattern that `regex`
-refuses is compiled again with the forms of RE2/J rewritten, such as \\Q…\\E.
+Python's `re` has no time limit and keeps the GIL, so even on a thread it can stop a node for hours. These patterns are
+matched by the package `regex` instead. Kafka reads them with RE2/J or with Java's `Pattern`, so what `regex` lacks or
+reads differently is rewritten. The patterns of JSON schemas have their own engine, in extensions/schemas/json_schema.
 """
 
 from __future__ import annotations
@@ -15,42 +13,74 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from functools import lru_cache, partial
+from typing import TYPE_CHECKING, Any, TypeVar
 
-from millstream.broker.limited_patterns import USUAL_S, WORKER_S_MAX
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
     from regex import Pattern
 
-# The longest pattern in characters, with repetitions written out: a{100} has 100. Compiling takes up to 15 µs for each
-# character.
+T = TypeVar("T")
+
+# The longest pattern in characters, with repetitions written out, as the compiler does: a{100} has 100. Each character
+# takes up to 15 µs and a few hundred bytes.
 PATTERN_LENGTH_MAX = 4096
-# Processor time for matching one name, because a pattern may need exponential time.
-MATCHING_TIMEOUT_S = 0.01
+CACHED_PATTERNS_MAX = 64
+# The CPU time for the matches of one request, on a worker thread and on the event loop, and for one name.
+WORKER_S_MAX, EVENT_LOOP_S_MAX, NAME_S_MAX = 2.0, 0.1, 0.01
+# A match within this time does not count as slow. Usual patterns need a hundredth of it.
+USUAL_S = 200e-6
+# How long a match may run while it holds the GIL. A slower match is aborted, and run again with the GIL released. Most
+# matches are faster, and keeping the GIL saves them the wait to get it back on a busy node.
+LOCKED_S_MAX = 0.002
 
-# Finds a repetition {n}, and whether it repeats a group. A repeated group may contain other repetitions.
-_REPETITION = re.compile(r"(\)?)\{([0-9]{1,9})")
-# Finds the flag (?x), which is refused: it allows spaces and comments within {n}, which `_REPETITION` would miss. Kafka
-# does not support it either.
-_VERBOSE = re.compile(r"\(\?\w*x")
-
-# The parts of a pattern that `_rewritten` must see. Those without a name stay as they are.
+# The members of Kafka's classes, which know only ASCII. No hyphen behind one of these lists can make a range.
+_CLASSES = {
+    "d": "0-9",
+    "s": r" \t-\r",
+    "w": "0-9A-Z_a-z",
+    "D": r"\x00-/\P{ASCII}:-\x7f",
+    "S": r"\x00-\x08\x0e-\x1f\P{ASCII}!-\x7f",
+    "W": r"\x00-/:-@\[-^`\P{ASCII}\x7b-\x7f",
+}
+_SET = r"\[\^?+\]?+(?:\[:\^?[a-z]+:\]|\\.|[^\]])*+\]?"
 _ESCAPE = r"""
-    \\x\{(?P<hexadecimal>[0-9a-fA-F]+)\}
-  | \\(?P<octal>0[0-7]{0,2}|[1-7][0-7]{1,2})
-  | \\[pPN]\{[^{}]*\}
-  | \\.
+    \\x\{(?P<hexadecimal>[0-9a-fA-F]+)\} | \\(?P<octal>0[0-7]{0,2}|[1-7][0-7]{1,2}) | \\c(?P<control>[A-Za-z])
+  | \\(?P<members>[dswDSW]) | (?P<punctuation>\\[pP])\{Punct\} | \\[pPN]\{[\w ^=&-]*\} | \\.
 """
-_PART = r"""
-    \\Q(?P<quoted>.*?)(?:\\E|\Z)
-  | (?P<end>\\z)
-  | (?P<set>\[\^?+\]?+(?:\[:\^?[a-z]+:\]|\\.|[^\]])*+\]?)
-  | \(\?(?P<flags>[imsU]*(?:-[imsU]+)?[:)])
-  | \(\?P?<(?P<numeric_name>[0-9]\w*)>
-  | \{(?:[0-9]+|[0-9]*,[0-9]*)\}
-  | (?P<brace>\{)
-  | """
+# The parts of a pattern that `_rewritten` must see. Those without a name stay as they are. Recursion, as in (?R), is
+# refused because it needs gigabytes. Comments and the flag x would hide repetitions from `_written_length`.
+_PART = rf"""
+    \\Q(?P<quoted>.*?)(?:\\E|\Z) | (?P<end>\\z) | (?P<boundary>\\[bB]) | \\k<(?P<group>\w+)> | (?P<set>{_SET})
+  | (?P<class>\\[dswDSW]) | \(\?(?P<flags>[imsuU]*(?:-[imsuU]+)?[:)]) | \(\?P?<(?P<numeric_name>[0-9]\w*)>
+  | (?P<refused>\(\?(?![=!<>]|P[<=]).?) | \{{(?:[0-9]+|[0-9]*,[0-9]*)\}} | (?P<brace>\{{) | {_ESCAPE}
+"""
+_TOKEN = rf"""
+    (?P<flags>\(\?[-\w]*\)) | (?P<open>\() | (?P<close>\)) | \{{(?P<count>[0-9]*),?[0-9]*\}} | (?P<plus>\+)
+  | {_SET} | \\[pPN]\{{[^{{}}]*\}} | \\?.
+"""
+
+
+class MatchingTime:
+    """The CPU time that is left for the matches of one request. Once it is used up, every match fails."""
+
+    def __init__(self, limit_s: float) -> None:
+        self._left_s = limit_s
+
+    def run(self, method: Callable[..., T], *arguments: Any) -> T:
+        """Call a method of a compiled pattern, such as `search`. Raises TimeoutError."""
+        timeout_s, is_slow = LOCKED_S_MAX, False
+        while self._left_s > 0:
+            began_s = time.thread_time()
+            try:
+                with suppress(TimeoutError):
+                    return method(*arguments, timeout=timeout_s, concurrent=is_slow)
+            finally:
+                self._left_s -= time.thread_time() - began_s
+            # `regex` counts the time of all threads, so time can be left for another attempt.
+            timeout_s, is_slow = max(self._left_s, 2 * timeout_s), True
+        raise TimeoutError
 
 
 def name_matcher(pattern: str) -> Callable[[str], bool]:
@@ -59,7 +89,10 @@ def name_matcher(pattern: str) -> Callable[[str], bool]:
     Raises KafkaError INVALID_REGULAR_EXPRESSION if the pattern is refused. The returned function raises the same error
     if one match takes too long, or a series of them. Pauses between the calls earn time back, because mirrors keep the
     function for all their requests."""
-    expression = compile_pattern(pattern)
+    try:
+        expression = compile_pattern(pattern)
+    except ValueError as error:
+        raise KafkaError(ErrorCode.INVALID_REGULAR_EXPRESSION, str(error)) from None
     left_s, ended_s = WORKER_S_MAX, -math.inf
 
     def matches(name: str) -> bool:
@@ -70,12 +103,9 @@ def name_matcher(pattern: str) -> Callable[[str], bool]:
         left_s = min(left_s + USUAL_S + time.monotonic() - ended_s, WORKER_S_MAX)
         began_s = time.thread_time()
         try:
-            if left_s > 0:
-                with suppress(TimeoutError):
-                    return expression.fullmatch(name, timeout=MATCHING_TIMEOUT_S) is not None
-                with suppress(TimeoutError):
-                    return _matches_in_own_time(expression, name)
-            raise _refusal(f"the regular expression {pattern!r} takes too long to match")
+            return MatchingTime(min(left_s, NAME_S_MAX)).run(expression.fullmatch, name) is not None
+        except TimeoutError:
+            raise too_slow(pattern) from None
         finally:
             left_s -= time.thread_time() - began_s
             ended_s = time.monotonic()
@@ -83,97 +113,88 @@ def name_matcher(pattern: str) -> Callable[[str], bool]:
     return matches
 
 
-def compile_pattern(pattern: str) -> Pattern[str]:
-    """Raises KafkaError INVALID_REGULAR_EXPRESSION if the pattern is refused. Give each match a time limit."""
-    try:
-        return _compiled(pattern, as_sent=pattern)
-    except KafkaError:
-        if len(pattern) > PATTERN_LENGTH_MAX:
-            raise
-        rewritten = re.sub(_PART + _ESCAPE, _rewritten, pattern, flags=re.VERBOSE | re.DOTALL)
-        if rewritten == pattern:
-            raise
-    return _compiled(rewritten, as_sent=pattern)
+def too_slow(pattern: str) -> KafkaError:
+    advice = "Leave out repetitions inside of others, such as (a+)+"
+    return KafkaError(
+        ErrorCode.INVALID_REGULAR_EXPRESSION, f"the regular expression {pattern!r} takes too long. {advice}"
+    )
 
 
-def _compiled(pattern: str, *, as_sent: str) -> Pattern[str]:
-    # Imported late: few clients send a pattern.
+@lru_cache(CACHED_PATTERNS_MAX)
+def compile_pattern(pattern: str, *, for_all_alphabets: bool = False) -> Pattern[str]:
+    """Match the result with `MatchingTime.run`. Raises ValueError if the pattern is refused.
+
+    `for_all_alphabets`: unlike in Kafka, \\w, \\d, \\s and \\b know more than ASCII."""
+    # Imported late: most nodes never see a pattern.
     import regex
 
+    too_long = f"a regular expression is too long: the limit is {PATTERN_LENGTH_MAX} characters, and a{{100}} has 100"
+    if len(pattern) > PATTERN_LENGTH_MAX:
+        raise ValueError(too_long)
     try:
-        check_pattern_size(pattern)
-        return regex.compile(pattern)
-    except ValueError as error:
-        raise _refusal(str(error)) from None
-    except regex.error as error:
+        text = re.sub(_PART, partial(_rewritten, for_all_alphabets), pattern, flags=re.VERBOSE | re.DOTALL)
+        if _written_length(text) <= PATTERN_LENGTH_MAX:
+            return regex.compile(text, cache_pattern=False)
+    except (regex.error, ValueError) as error:
         advice = ". Any text is `.*`, and not `*`" if pattern.startswith("*") else ""
-        problem = error if pattern == as_sent else error.msg  # without its position in the rewritten pattern
-        raise _refusal(f"invalid regular expression {as_sent!r}: {problem}{advice}") from None
+        raise ValueError(f"invalid regular expression {pattern!r}: {getattr(error, 'msg', error)}{advice}") from None
     except RecursionError:
-        raise _refusal("a regular expression with too many groups inside each other") from None
+        raise ValueError("a regular expression with too many groups inside each other") from None
+    raise ValueError(too_long)
 
 
-def _rewritten(part: re.Match[str]) -> str:
-    """A part of a pattern of RE2/J, in the syntax of `regex`."""
+def _rewritten(for_all_alphabets: bool, part: re.Match[str]) -> str:
+    """A part of a pattern in the syntax of `regex`. Raises ValueError."""
     text = part[part.lastgroup or 0]
     match part.lastgroup:
-        case "quoted" | "brace":
-            # `check_pattern_size` would count an escaped brace as a repetition.
-            return re.escape(text).replace(r"\{", r"\x7b")
+        case "class" | "members" | "boundary" if for_all_alphabets:
+            return part[0]
+        case "class":
+            return f"[^{_CLASSES[text[1].lower()]}]" if text.isupper() else f"[{_CLASSES[text[1]]}]"
+        case "boundary":
+            return f"(?a:{text})"
+        case "members":
+            return _CLASSES[text]
+        case "quoted" | "brace":  # `regex` would take the braces in /users/{i} for a request to match approximately
+            return re.escape(text)
         case "hexadecimal":
             code = int(text, 16)
             return rf"\U{code:08x}" if code <= sys.maxunicode else r"\x?"  # which `regex` refuses
         case "octal":
             return rf"\u{int(text, 8):04x}"
+        case "control":
+            return rf"\x{ord(text) % 32:02x}"
+        case "punctuation":
+            return f"{text}{{Posix_Punct}}"  # Java's class includes symbols such as $ and +
         case "end":
             return r"\Z"
+        case "group":
+            return f"(?P={text})"
         case "set":
-            return re.sub(_ESCAPE, _rewritten, text, flags=re.VERBOSE | re.DOTALL)
+            return re.sub(_ESCAPE, partial(_rewritten, for_all_alphabets), text, flags=re.VERBOSE | re.DOTALL)
         case "flags":
-            # U prefers short repetitions, which does not change whether a text matches.
-            on, _, off = text[:-1].replace("U", "").partition("-")
+            # RE2/J's U prefers short repetitions, which does not change whether a text matches. Java's u ignores the
+            # case in all alphabets, as `regex` does anyway.
+            on, _, off = re.sub("[uU]", "", text[:-1]).partition("-")
             flags = "".join(each for each in on if each not in off) + (off and f"-{off}") + text[-1]
             return "" if flags == ")" else f"(?{flags}"
         case "numeric_name":
             return "("
+        case "refused":
+            raise ValueError(f"{text} is not supported")
     return text
 
 
-def _matches_in_own_time(expression: Pattern[str], name: str) -> bool:
-    """Repeat a match that has reached its time limit, and count only the time of this thread.
-
-    The package `regex` counts the time of all threads, and others can be busy while this one waits for a core. Raises
-    TimeoutError if this thread alone needs too long."""
-    timeout_s = MATCHING_TIMEOUT_S
-    while True:
-        timeout_s *= 2
-        began_s = time.thread_time()
-        try:
-            return expression.fullmatch(name, timeout=timeout_s) is not None
-        except TimeoutError:
-            if time.thread_time() - began_s >= MATCHING_TIMEOUT_S:
-                raise
-
-
-def check_pattern_size(pattern: str) -> None:
-    """Raises ValueError if compiling the pattern could take too long, or need too much memory."""
-    length = _repeated_length(pattern)
-    if length > PATTERN_LENGTH_MAX:
-        raise ValueError(f"a regular expression of {length} repeated characters; the limit is {PATTERN_LENGTH_MAX}")
-    if _VERBOSE.search(pattern):
-        raise ValueError("a regular expression with the flag x")
-
-
-def _repeated_length(pattern: str) -> int:
-    """An upper limit of the length when repetitions are written out."""
-    length, factor = len(pattern), 1
-    for group_end, count in _REPETITION.findall(pattern):
-        if group_end:
-            factor *= max(int(count), 1)
-        else:
-            length += int(count)
-    return length * factor
-
-
-def _refusal(message: str) -> KafkaError:
-    return KafkaError(ErrorCode.INVALID_REGULAR_EXPRESSION, message)
+def _written_length(pattern: str) -> int:
+    """The length if the least number of each repetition is written out. A set counts as one character."""
+    last = 0
+    lengths = [0]  # of each group that is open
+    for token in re.finditer(_TOKEN, pattern, re.VERBOSE | re.DOTALL):
+        if token.lastgroup == "open":
+            lengths.append(1)
+        elif token.lastgroup in ("count", "plus"):
+            lengths[-1] += last * int(token["count"] or 0) if token.lastgroup == "count" else last
+        elif token.lastgroup != "flags":
+            last = lengths.pop() if token.lastgroup == "close" and len(lengths) > 1 else 1
+            lengths[-1] += last
+    return sum(lengths)

@@ -30,7 +30,7 @@ TESTS = {
         "tests/protocol/records/test_codecs_like_java.py",
     ],
     "msgspec": ["tests/broker/metadata/test_records.py", "tests/broker/metadata/test_formats.py"],
-    "regex": ["tests/broker/test_patterns.py", "tests/broker/test_limited_patterns.py"],
+    "regex": ["tests/broker/test_patterns.py"],
     "sortedcontainers": ["tests/broker/share_coordinator"],
     "h11": ["tests/broker/network/test_http_server.py"],
     "urllib3": ["tests/broker/test_http_clients.py"],
@@ -41,7 +41,7 @@ TESTS = {
     "pyjwt": ["tests/broker/security/test_oauthbearer.py"],
     "gssapi": ["tests/broker/security/test_kerberos.py"],
     "fastavro": ["tests/broker/extensions/schemas/test_value_round_trips.py"],
-    "jsonschema": [
+    "jsonschema-rs": [
         "tests/broker/extensions/schemas/test_json_schemas.py",
         "tests/broker/extensions/schemas/test_json_values.py",
     ],

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from millstream.broker.config.alterations import Changes
 from millstream.broker.config.definition import ConfigError, Definition, definitions_of, integer, listing, unknown_name
 from millstream.broker.config.describe import DescribedConfig, Synonym
-from millstream.broker.limited_patterns import PatternSet
+from millstream.broker.patterns import compile_pattern
 from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.errors import ErrorCode, KafkaError
 
@@ -73,13 +73,14 @@ def _refused_as(code: ErrorCode) -> Iterator[None]:
 
 def match_patterns(match: str) -> Mapping[str, Pattern[str]]:
     """Parse the setting `match` into one regular expression per client property. Raises KafkaError(INVALID_CONFIG)."""
-    patterns, compiler = {}, PatternSet()
-    for item in match.split(",") if match.strip() else ():
+    patterns, items = {}, match.split(",") if match.strip() else []
+    # The last pattern of a property counts, so that a long list costs no more than a short one.
+    for item in {each.partition("=")[0].strip(): each for each in items}.values():
         name, _, pattern = (part.strip() for part in item.partition("="))
         try:
             if name not in CLIENT_PROPERTIES or not pattern or "=" in pattern:
                 raise ValueError(f"it must be PROPERTY=REGULAR_EXPRESSION with one of {', '.join(CLIENT_PROPERTIES)}")
-            patterns[name] = compiler.compiled(pattern)
+            patterns[name] = compile_pattern(pattern)
         except ValueError as error:
             raise KafkaError(ErrorCode.INVALID_CONFIG, f"match={item} is not valid: {error}") from None
     return patterns

@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from millstream.broker.config.definition import ConfigError
-from millstream.broker.limited_patterns import EVENT_LOOP_S_MAX, MatchingTime, PatternSet
+from millstream.broker.patterns import EVENT_LOOP_S_MAX, MatchingTime, compile_pattern
 
 if TYPE_CHECKING:
     from regex import Match, Pattern
@@ -22,8 +22,11 @@ _PART = r"((?:\\.|[^\\/])*)"
 _RULE = re.compile(rf"\s*(?:(DEFAULT)|RULE:{_PART}/{_PART}/([LU]?))\s*(?:,|$)", re.DOTALL)
 # The parts of a replacement that Java's `Matcher.appendReplacement` interprets.
 _REFERENCE = re.compile(r"\\(?P<escaped>.)|\$(?P<digits>[0-9]+)|\$\{(?P<name>\w+)\}|[$\\]", re.DOTALL)
-# What Java reads otherwise than `regex`: a class within a class, an intersection, and three escapes.
-_UNLIKE_JAVA = re.compile(r"(?P<unlike>\\[0v]|\\b\{g\}|\[\^?+\]?+(?:\\[^0v]|[^\\\]])*?(?:\[|&&|\\[0v]))|\\.", re.DOTALL)
+# What `compile_pattern` reads otherwise than Java: a class within a class, an intersection, the flag U, some escapes.
+_ESCAPES = r"\\[0v]|\\[1-7][0-7]|\\b\{g\}"
+_UNLIKE_JAVA = re.compile(
+    rf"(?P<unlike>{_ESCAPES}|\(\?[-\w]*U[-\w]*[:)]|\[\^?+\]?+(?:\\[^0v]|[^\\\]])*?(?:\[|&&|{_ESCAPES}))|\\.", re.DOTALL
+)
 # The later rules are not tried, because they could give the name of another user.
 _TOO_SLOW = "%s takes too long for the name %r, so the login is refused"
 _AMBIGUOUS = (
@@ -69,7 +72,6 @@ class PrincipalRules:
         """Parse the value of the setting `key`. Raises ConfigError."""
         self._key = key
         self._rules: list[_Rule] = []
-        patterns = PatternSet()
         position, text = 0, text.strip() or "DEFAULT"
         while position < len(text):
             match = _RULE.match(text, position)
@@ -79,7 +81,7 @@ class PrincipalRules:
                 )
             default, pattern, replacement, case = match.groups()
             try:
-                rule = _Rule(None if default else patterns.compiled(pattern), replacement or "", case or "")
+                rule = _Rule(None if default else compile_pattern(pattern), replacement or "", case or "")
             except ValueError as error:
                 raise ConfigError(f"{key}: {error}", key=key) from None
             if rule.pattern is not None and (
@@ -146,7 +148,8 @@ def _unlike_java(pattern: str) -> str:
     """Why the pattern would match other names than in Kafka, or ""."""
     if not any(each["unlike"] for each in _UNLIKE_JAVA.finditer(pattern)):
         return ""
-    return f"the pattern {pattern} is not supported: write it without [ and && inside of [], \\0, \\v and \\b{{g}}"
+    forms = r"[ and && inside of [], (?U), \0, \10 and above, \v and \b{g}"
+    return f"the pattern {pattern} is not supported: write it without {forms}"
 
 
 _KERBEROS_RULE = re.compile(
@@ -242,11 +245,10 @@ def _parse_kerberos_rule(key: str, rule: str) -> _KerberosRule:
             f"{key}: {rule} is not valid: a principal has one or two components, and $0 to $2 stand for its parts",
             key=key,
         )
-    compiled = PatternSet().compiled
     try:
-        matched, replaced = (None if each is None else compiled(each) for each in (match, pattern))
+        matched, replaced = (None if each is None else compile_pattern(each) for each in (match, pattern))
     except ValueError as error:
-        raise ConfigError(f"{key}: {rule} has an invalid pattern: {error}", key=key) from None
+        return _KerberosRule(int(components), text, problem=f"{rule} has an invalid pattern: {error}")
     problem = _unlike_java(match or "") or _unlike_java(pattern or "")
     if "$" in _PARAMETER.sub("", text):
         problem = f"only $0 to $2 stand for the parts of a principal in [{components}:{text}]"

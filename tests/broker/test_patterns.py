@@ -1,14 +1,15 @@
-"""Regular expressions of clients."""
+"""Regular expressions in requests and settings."""
 
 from __future__ import annotations
 
 import os
+import re
 import threading
 import zlib
 
 import pytest
 
-from millstream.broker.patterns import PATTERN_LENGTH_MAX, name_matcher
+from millstream.broker.patterns import PATTERN_LENGTH_MAX, MatchingTime, compile_pattern, name_matcher
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 
@@ -22,7 +23,11 @@ def test_pattern_must_match_the_whole_name() -> None:
     [
         (r"logs-\d{4}-\d{2}-\d{2}-[0-9a-f]{8}", "logs-2026-01-31-0123abcd"),
         (r"(\d{1,3}\.){3}\d{1,3}", "127.0.0.1"),
+        ("|".join(f"([0-9a-f]{{1,4}}:){{{n}}}(:[0-9a-f]{{1,4}}){{{7 - n}}}" for n in range(1, 7)), "1:2:3::4:5:6:7"),
+        (".{1,1000000}", "a"),
+        (r"\w{4000}", "a" * 4000),
     ],
+    ids=range(5),
 )
 def test_usual_repetitions_are_accepted(pattern: str, name: str) -> None:
     assert name_matcher(pattern)(name)
@@ -39,8 +44,14 @@ def test_usual_repetitions_are_accepted(pattern: str, name: str) -> None:
         "((a{1000}){1000}){1000}",
         "(?x)((a{1 0 0 0}){1 0 0 0}){1 0 0 0}",
         r"((a{1000})\Q\E{1000})(?U){1000}",
+        "(a{999}[)]){999}",
+        "(a{999}(?#()){999}",
+        "(" * 30 + "a" + ")+" * 30,
+        "(?R)",
+        "(a|(?1))",
+        "(?P<n>a|(?P>n))",
     ],
-    ids=["invalid", "slow", "long", "deep", "repeated", "verbose", "rewritten"],
+    ids=range(13),
 )
 def test_pattern_that_would_block_the_node_is_refused(pattern: str) -> None:
     with pytest.raises(KafkaError) as refused:
@@ -89,9 +100,17 @@ RE2J = [
     (r"a(?i)b", "aB", "Ab"),
 ]
 BEYOND_RE2J = [(r"(?!test).*", "orders", "tests"), (r"(a|b)\1", "aa", "ab"), (r"a{,2}", "aa", "aaa")]
+JAVA = [
+    (r"[\w-.]+@", "a-b.c@", "a b@"),
+    (r"(?<quote>['x])a\k<quote>", "'a'", "'ax"),
+    (r"a\cJ", "a\n", "acJ"),
+    (r"[\p{Alnum}\p{Punct}]+", "a1$+.", "a b"),
+    (r"(?iu)é\w", "Éa", "Éé"),
+    (r"/users/{i}", "/users/{i}", "/users/7"),
+]
 
 
-@pytest.mark.parametrize(("pattern", "name", "other"), RE2J + BEYOND_RE2J)
+@pytest.mark.parametrize(("pattern", "name", "other"), RE2J + BEYOND_RE2J + JAVA)
 def test_syntax_is_understood(pattern, name, other):
     matches = name_matcher(pattern)
     assert (matches(name), matches(other)) == (True, False)
@@ -112,3 +131,33 @@ def test_series_of_slow_matches_is_refused() -> None:
     with pytest.raises(KafkaError, match="takes too long"):
         for _ in range(100_000):
             matches("a" * 17 + "!")
+
+
+@pytest.mark.parametrize(
+    "pattern",
+    [
+        *(r"\w+", r"\W+", r"\d+", r"\D+", r"\s+", r"\S+", r"[\w.]+", r"[\W_]+", r"[^\W\d_]+", r"[^\S\n]", r"[\D]+"),
+        *(r"\b", r"\B", r"\b\w{2}\b", r"[\b]", r"\\w", r"(?i)[^\W_]+", r"(?<=\w)\W", r"[]\w]+", r"[\w\W]{2}"),
+    ],
+)
+def test_classes_know_only_ascii_as_in_kafka(pattern):
+    text = "CN=अनिल, Zoe\u0308 Zoë ιδέα m² １２\u00a0a‿b x_1 \\w ] 😀" + "".join(map(chr, range(128)))
+
+    found = compile_pattern(pattern).finditer(text)
+
+    assert [each.span() for each in found] == [each.span() for each in re.finditer(pattern, text, re.ASCII)]
+
+
+def test_letters_of_all_alphabets_can_be_asked_for():
+    assert compile_pattern(r"[\p{L}\d]+").fullmatch("Zoë1")
+    assert compile_pattern(r"\b[\w]\w+\b", for_all_alphabets=True).fullmatch("école")
+
+
+def test_slow_matches_share_one_limit():
+    slow, matching = compile_pattern("^(a|aa)+$|!"), MatchingTime(0.02)
+
+    with pytest.raises(TimeoutError):
+        for _ in range(10_000):
+            assert matching.run(slow.search, "a" * 20 + "!")
+    with pytest.raises(TimeoutError):
+        matching.run(slow.search, "a")

@@ -1,4 +1,4 @@
-"""Runs blocking Kafka client calls on a thread of their own, outside the node's pool of worker threads.
+"""Runs blocking Kafka client calls and checks of values outside the node's pool of worker threads.
 
 Such calls could occupy every thread of the pool while they wait for this node's response. The node needs a thread of
 the pool to validate a large batch before it responds, so that would be a deadlock.
@@ -15,6 +15,9 @@ from millstream.broker.event_loop.background import result_of_thread
 from millstream.broker.platform.cores import run_on_any_core
 
 T = TypeVar("T")
+
+# For checks of single values, which can take seconds with a JSON schema. Each one occupies a process.
+CHECKERS = ThreadPoolExecutor(2, "console-checks", initializer=run_on_any_core)
 
 
 async def on_own_thread(work: Callable[[], T]) -> T:

@@ -13,6 +13,8 @@ from decimal import Decimal, InvalidOperation
 from json.encoder import encode_basestring  # much faster than json.dumps for single strings
 from typing import Any
 
+# How many of the last names of a new schema are searched in the texts of others, so that few of these are parsed.
+NAMES_SEARCHED_MAX = 50
 # Jackson writes control characters in upper case, such as \u001F.
 _CONTROLS = {code: f"\\u{code:04X}" for code in range(0x20) if chr(code) not in "\b\t\n\f\r"}
 

@@ -11,13 +11,11 @@ from dataclasses import replace
 
 from millstream.broker.extensions.schemas.contracts import merge_metadata, merge_rules, version_property, with_version
 from millstream.broker.extensions.schemas.errors import RegistryError
-from millstream.broker.extensions.schemas.parsing import ParsedSchema, likeness, parse, supported_types
+from millstream.broker.extensions.schemas.json_text import NAMES_SEARCHED_MAX
+from millstream.broker.extensions.schemas.parsing import ParsedSchema, likeness, may_be_same, parse, supported_types
 from millstream.broker.extensions.schemas.records import StoredSchema, with_text
 from millstream.broker.extensions.schemas.state import RegistryState
 from millstream.broker.extensions.schemas.subjects import context_of
-
-# How many names of a new schema are searched in the texts of others, so that few of these have to be parsed.
-NAMES_SEARCHED_MAX = 50
 
 
 def find_version(
@@ -36,7 +34,9 @@ def find_version(
     for digest in _digests(with_sorted_references(requested) if normalize else requested, parsed):
         if digest in by_digest:
             return by_digest[digest]
-    fitting = [each for each in versions if _fits(requested, each, normalize=normalize)]
+    fitting = [
+        each for each in versions if may_be_same(state, parsed, each) and _fits(requested, each, normalize=normalize)
+    ]
     return _closest(state, requested, parsed, fitting, normalize=normalize) or as_sent
 
 
@@ -63,9 +63,9 @@ def find_in_context(
 
 def can_share_id(state: RegistryState, schema: StoredSchema, parsed: ParsedSchema, stored: StoredSchema) -> bool:
     """Whether `stored` is `schema` in another layout, with the same references, metadata and rules."""
-    if stored.type == parsed.type and _has_same_additions(schema, stored):
+    if _has_same_additions(schema, stored) and may_be_same(state, parsed, stored):
         with suppress(RegistryError, ValueError, RecursionError):
-            return parsed.model.may_be_in(stored.text) and parsed.model.is_layout_of(parse(state, stored).model)
+            return parsed.model.is_layout_of(parse(state, stored).model)
     return False
 
 

@@ -20,22 +20,20 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from importlib.util import find_spec
 from typing import Any, Protocol
 
 from millstream.broker.extensions.schemas.errors import RegistryError, invalid_schema
 from millstream.broker.extensions.schemas.expansion import limits
+from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
 from millstream.broker.extensions.schemas.json_text import read_json
 from millstream.broker.extensions.schemas.model_cache import ModelCache
 from millstream.broker.extensions.schemas.records import AVRO, StoredSchema
 from millstream.broker.extensions.schemas.state import RegistryState
 from millstream.broker.extensions.schemas.subjects import qualified
+from millstream.broker.extensions.schemas.values.schemas import WRITTEN_WITH, is_installed
 from millstream.broker.installation import how_to_install_extra
-from millstream.broker.limited_patterns import MatchingTime
 
 JSON, PROTOBUF = "JSON", "PROTOBUF"
-# The Python modules that must be installed for each schema type.
-_MODULES = {AVRO: (), JSON: ("jsonschema",), PROTOBUF: ("google.protobuf", "grpc_tools")}
 # Schemas up to this length stay parsed, because producers ask for the same ones at each start.
 CACHED_TEXT_MAX = 32 * 1024
 REFERENCES_MAX = 1000
@@ -60,6 +58,10 @@ class SchemaModel(Protocol):
     @property
     def names(self) -> list[str]:
         """Words that every layout of this schema has in its text."""
+
+    @property
+    def fingerprint(self) -> int:
+        """Equal for schemas that can be the same, with or without `normalize`."""
 
     def is_layout_of(self, other: Any) -> bool:
         """Whether this schema can get the id of another one, whose text is then served for it."""
@@ -106,14 +108,7 @@ parsed_schemas = ModelCache[tuple[str, str, References, bool, bool], ParsedSchem
 
 def supported_types() -> list[str]:
     """The schema types, of AVRO, JSON and PROTOBUF, whose Python packages are installed."""
-    return [name for name, modules in _MODULES.items() if all(map(_is_installed, modules))]
-
-
-def _is_installed(module: str) -> bool:
-    try:
-        return find_spec(module) is not None
-    except ModuleNotFoundError:  # the parent package of a dotted name is missing
-        return False
+    return [kind for kind, modules in WRITTEN_WITH.items() if all(map(is_installed, modules))]
 
 
 def parse(state: RegistryState, schema: StoredSchema, *, is_new: bool = False, normalize: bool = False) -> ParsedSchema:
@@ -155,7 +150,7 @@ def imported_text(state: RegistryState, schema: StoredSchema) -> str:
     Only a Protobuf descriptor becomes a text. Other registries can hold Avro that Java refuses today, and other clients
     can read it, so it only has to be JSON. Raises RegistryError 42201 for wrong syntax or a missing reference."""
     _references(state, schema, may_be_deleted=True)
-    if schema.type in _MODULES and schema.type not in supported_types():
+    if schema.type in WRITTEN_WITH and schema.type not in supported_types():
         return schema.text
     with suppress(ValueError, RecursionError):
         if schema.type == AVRO and isinstance(read_json(schema.text), dict | list):
@@ -195,7 +190,7 @@ def _are_in_use(state: RegistryState, schema: StoredSchema) -> bool:
 
 
 def _parse_text(kind: str, text: str, references: References, is_new: bool, normalize: bool) -> ParsedSchema:
-    if kind not in _MODULES:
+    if kind not in WRITTEN_WITH:
         raise invalid_schema(f"Invalid schema type {kind}")
     if kind not in supported_types():
         raise invalid_schema(
@@ -232,18 +227,27 @@ def _invalid(kind: str, reason: object) -> RegistryError:
     return invalid_schema(f"Invalid schema of type {kind}, details: {reason}")
 
 
-def likeness(state: RegistryState, one: ParsedSchema, stored: StoredSchema, *, normalize: bool) -> tuple[bool, ...]:
-    """Whether two schemas only differ in how they are written: see `SchemaModel.likeness`."""
+def may_be_same(state: RegistryState, one: ParsedSchema, stored: StoredSchema) -> bool:
+    """False if `stored` is certainly another schema. That is parsed once at most, however many requests ask."""
     if one.type != stored.type or one.content is None or not one.content.may_be_in(stored.text):
-        return ()
+        return False
+    with suppress(RegistryError, ValueError, RecursionError):
+        if not stored.fingerprints:
+            stored.fingerprints.append(parse(state, stored).model.fingerprint)
+        return one.content.fingerprint == stored.fingerprints[0]
+    return True
+
+
+def likeness(state: RegistryState, one: ParsedSchema, stored: StoredSchema, *, normalize: bool) -> tuple[bool, ...]:
+    """Whether two schemas only differ in how they are written: see `SchemaModel.likeness`. Ask `may_be_same` first."""
     try:
-        return one.content.likeness(parse(state, stored, normalize=normalize).model)
+        return one.model.likeness(parse(state, stored, normalize=normalize).model)
     except (RegistryError, ValueError, RecursionError):
         return ()  # the stored schema is not understood, so it cannot equal one that is
 
 
 def problems(
-    reader: ParsedSchema, writer: ParsedSchema, names: Sequence[str], matching: MatchingTime, *, is_lenient: bool
+    reader: ParsedSchema, writer: ParsedSchema, names: Sequence[str], engine: JsonEngine, *, is_lenient: bool
 ) -> list[str]:
     """Messages that say why `reader` cannot read all data of `writer`.
 
@@ -263,7 +267,7 @@ def problems(
 
             assert isinstance(reader.content, JsonSchema)
             assert isinstance(writer.content, JsonSchema)
-            found = json_problems(reader.content, writer.content, is_lenient=is_lenient, matching=matching)
+            found = json_problems(reader.content, writer.content, is_lenient=is_lenient, engine=engine)
         else:
             from millstream.broker.extensions.schemas.protobuf.compatibility import protobuf_problems
             from millstream.broker.extensions.schemas.protobuf.schema import ProtobufSchema

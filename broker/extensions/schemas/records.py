@@ -19,7 +19,7 @@ import base64
 import hashlib
 import json
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 from millstream.broker.extensions.schemas.json_text import write_json
@@ -62,6 +62,8 @@ class StoredSchema:
     rule_set: Mapping[str, Any] | None = None
     deleted: bool = False
     digest: bytes = b""
+    # The `fingerprint` of the parsed schema, once it is known. A copy with other fields begins without it.
+    fingerprints: list[int] = field(default_factory=list, init=False, compare=False, repr=False)
 
     @property
     def guid(self) -> str:

@@ -29,6 +29,7 @@ from millstream.broker.extensions.schemas.errors import (
     schema_not_found,
     subject_not_found,
 )
+from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
 from millstream.broker.extensions.schemas.matching import (
     can_share_id,
     find_in_context,
@@ -39,7 +40,6 @@ from millstream.broker.extensions.schemas.parsing import ParsedSchema, check, im
 from millstream.broker.extensions.schemas.records import AVRO, RegistryRecord, StoredSchema, with_text
 from millstream.broker.extensions.schemas.state import RegistryState
 from millstream.broker.extensions.schemas.subjects import DEFAULT_CONTEXT, context_of, is_valid, prefix_of, qualified
-from millstream.broker.limited_patterns import WORKER_S_MAX, MatchingTime
 
 # Placeholders: the id of an unregistered schema, a version that the client did not choose, and the latest version.
 NO_ID, NO_VERSION, LATEST = -1, 0, -1
@@ -268,7 +268,7 @@ def _compatibility_problems(
         previous = [each for each in previous if _property(each, group) == _property(requested, group)]
     if level == "NONE":
         return []
-    matching = MatchingTime(WORKER_S_MAX)
+    engine = JsonEngine()
     for former in reversed(previous if level.endswith("_TRANSITIVE") else previous[-1:]):
         found = []
         try:
@@ -276,9 +276,9 @@ def _compatibility_problems(
         except RegistryError as error:
             return [f"version {former.version} cannot be compared: {error}"]
         if level.startswith(("FORWARD", "FULL")):
-            found += problems(old, parsed, ("old", "new"), matching, is_lenient=is_lenient)
+            found += problems(old, parsed, ("old", "new"), engine, is_lenient=is_lenient)
         if level.startswith(("BACKWARD", "FULL")):
-            found += problems(parsed, old, ("new", "old"), matching, is_lenient=is_lenient)
+            found += problems(parsed, old, ("new", "old"), engine, is_lenient=is_lenient)
         if found:
             text = former.text[:SCHEMA_IN_ERRORS_MAX]
             return [

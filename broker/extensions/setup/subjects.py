@@ -12,6 +12,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryClient, RegistryRefused
 from millstream.broker.client.schema_checks import find_conflict
 from millstream.broker.extensions.schemas.errors import RegistryError
+from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
 from millstream.broker.extensions.schemas.parsing import check_text, supported_types
 from millstream.broker.extensions.schemas.refusals import explained
 from millstream.broker.extensions.schemas.subjects import context_of
@@ -21,7 +22,6 @@ from millstream.broker.extensions.schemas.values.registry_lookups import asking,
 from millstream.broker.extensions.schemas.values.schemas import ValueSchema, find_references
 from millstream.broker.extensions.setup.description import SetupError, Subject, suggestion
 from millstream.broker.extensions.setup.plan import Change, Plan
-from millstream.broker.limited_patterns import WORKER_S_MAX, MatchingTime
 
 # The placeholder id with which records are encoded for checking while their schema is not registered yet.
 NO_ID = 0
@@ -80,17 +80,17 @@ class Subjects:
 
     def encoders(self, topic: str) -> Encoders:
         """Write the records of one file with the set-up's schemas for the subjects TOPIC-key and TOPIC-value."""
-        matching = MatchingTime(WORKER_S_MAX)
-        return Encoders(self._encoder(f"{topic}-key", matching), self._encoder(f"{topic}-value", matching))
+        engine = JsonEngine()
+        return Encoders(self._encoder(f"{topic}-key", engine), self._encoder(f"{topic}-value", engine))
 
-    def _encoder(self, name: str, matching: MatchingTime) -> Encoder | None:
+    def _encoder(self, name: str, engine: JsonEngine) -> Encoder | None:
         number = self.id_of(name)
         if number is None:
             return None
         subject = self._subjects[name]
         try:
             schema = ValueSchema(number, None, subject.type, subject.text, self._referred_texts(subject))
-            return Encoder(schema, matching=matching)
+            return Encoder(schema, engine=engine)
         except ValueError as error:
             raise SetupError(subject.place, str(error)) from None
 

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from millstream.broker.config.client_metrics import SUBSCRIPTION_DEFINITIONS, match_patterns
-from millstream.broker.limited_patterns import EVENT_LOOP_S_MAX, MatchingTime
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log import uuid_text
+from millstream.broker.patterns import EVENT_LOOP_S_MAX, MatchingTime
 from millstream.broker.request import Session
 from millstream.checksum import crc32c
 from millstream.protocol.config_numbers import ResourceType

@@ -26,7 +26,8 @@ KAFKAS = (
         ("RULE:^CN=(.*)$/x$1/", "OU=a", None),
         (r"RULE:CN=(.*)\/(.*)/$2\/$1/", "CN=a/b", "b/a"),
         ("RULE:CN=(.*)/$12$2/", "CN=a", "a2$2"),
-        (r"RULE:CN=(\w+).*/$1/", "CN=m²e\u0308x", "m²e"),
+        (r"RULE:CN=(\w+).*/$1/", "CN=Zoë", "Zo"),
+        (r"RULE:\QCN=\E([\p{L}\d]+)/$1/", "CN=Zoë1", "Zoë1"),
         ("RULE:^CN=(?<user>[^,]+)(,OU=(?<unit>.*))?$/${user}1.${unit}/", "CN=bob,OU=sales", "bob1.sales"),
         ("RULE:^CN=(?<user>[^,]+)(,OU=(?<unit>.*))?$/${user}${unit}/", "CN=bob", "bob"),
         (r"RULE:^CN=([\[a-z&]+)\\0$/$1\0\$/", r"CN=a&[\0", "a&[0$"),
@@ -53,12 +54,13 @@ def test_replacement_is_refused_when_it_would_give_all_names_one_user(replacemen
 
 
 @pytest.mark.parametrize(
-    "pattern", ["[a-z&&[^b]]", "[a-z&&b]", r"[\]a[m-p]]", "[^][a]]", "[[:alpha:]]", r"\0141", r"[\v]"]
+    "pattern",
+    ["[a-z&&[^b]]", "[a-z&&b]", r"[\]a[m-p]]", "[^][a]]", "[[:alpha:]]", r"\0141", r"[\v]", "(?U)a", r"(a)\11"],
 )
 def test_pattern_is_refused_when_java_reads_it_differently(pattern):
     with pytest.raises(ConfigError, match="is not supported"):
         PrincipalRules("key", f"RULE:^CN=({pattern}+)$/$1/")
-    for rule in (f"RULE:[1:$1]({pattern})", f"RULE:[1:$1]s/{pattern}//"):
+    for rule in (f"RULE:[1:$1]({pattern})", f"RULE:[1:$1]s/{pattern}//")[")" in pattern :]:
         assert "is not supported" in KerberosRules("key", ["DEFAULT", rule]).problem
 
 
@@ -128,7 +130,7 @@ def test_rule_that_leaves_the_realm_in_the_name_refuses_the_principal() -> None:
     assert KerberosRules(KEY, ["RULE:[1:$1@$0]", "DEFAULT"]).user_of("alice@A", "A") is None
 
 
-@pytest.mark.parametrize("rule", ["default", "RULE:[1:$1", "RULE:[3:$1]", "RULE:[1:$2]", "RULE:[1:$1]((a)", "DEFAULTS"])
+@pytest.mark.parametrize("rule", ["default", "RULE:[1:$1", "RULE:[3:$1]", "RULE:[1:$2]", "DEFAULTS"])
 def test_invalid_rule_for_kerberos_is_refused(rule: str) -> None:
     with pytest.raises(ConfigError, match=KEY):
         KerberosRules(KEY, [rule])
@@ -140,3 +142,8 @@ def test_login_is_refused_when_a_rule_takes_too_long(caplog: pytest.LogCaptureFi
     assert PrincipalRules("key", "RULE:(a|aa)+/x/, DEFAULT").user_of(name) is None
     assert KerberosRules("key", ["RULE:[1:$1]s/^(a|aa)+$/x/", "DEFAULT"]).user_of(f"{name}@A", "A") is None
     assert caplog.text.count("key takes too long") == 2
+
+
+@pytest.mark.parametrize("rule", ["RULE:[1:$1]((a)", "RULE:[1:$1](a{5000})"])
+def test_stored_rule_for_kerberos_with_a_refused_pattern_can_be_read(rule):
+    assert "has an invalid pattern" in KerberosRules("key", [rule]).problem

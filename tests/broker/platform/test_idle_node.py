@@ -37,7 +37,7 @@ OF_OTHERS = {
     "h11",
     "http.client",
     "importlib.metadata",
-    "jsonschema",
+    "jsonschema_rs",
     "obstore",
     "pydantic",
     "regex",

@@ -1193,6 +1193,10 @@ schemas:
   schema: '{"$schema": "http://json-schema.org/schema#", "type": "number", "exclusiveMinimum": 1, "examples": 1}'
   confluent:
   - 42201
+  here:
+  - '{"$schema":"http://json-schema.org/schema#","type":"number","exclusiveMinimum":1,"examples":1}'
+  - '{"$schema":"http://json-schema.org/schema#","examples":1,"exclusiveMinimum":1,"type":"number"}'
+  why: the address means the latest draft, which has numbers there
 - name: JSON draft 4 with https
   schema: '{"$schema": "https://json-schema.org/draft-04/schema", "minimum": 1, "exclusiveMinimum": true}'
   confluent:

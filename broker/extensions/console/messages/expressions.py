@@ -6,8 +6,7 @@ wait for a slow one.
 
 from __future__ import annotations
 
-from millstream.broker.limited_patterns import WORKER_S_MAX, MatchingTime
-from millstream.broker.patterns import compile_pattern
+from millstream.broker.patterns import WORKER_S_MAX, MatchingTime, compile_pattern, too_slow
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 
@@ -18,7 +17,10 @@ class Expression:
 
     def __init__(self, text: str) -> None:
         self._text = text
-        self._pattern = compile_pattern(text)
+        try:
+            self._pattern = compile_pattern(text, for_all_alphabets=True)
+        except ValueError as error:
+            raise KafkaError(ErrorCode.INVALID_REGULAR_EXPRESSION, str(error)) from None
         self._matching = MatchingTime(WORKER_S_MAX)
 
     def is_in(self, text: str) -> bool:
@@ -26,10 +28,4 @@ class Expression:
         try:
             return self._matching.run(self._pattern.search, text) is not None
         except TimeoutError:
-            raise self._too_slow() from None
-
-    def _too_slow(self) -> KafkaError:
-        advice = "Leave out repetitions inside of others, such as (a+)+"
-        return KafkaError(
-            ErrorCode.INVALID_REGULAR_EXPRESSION, f"the regular expression {self._text!r} takes too long. {advice}"
-        )
+            raise too_slow(self._text) from None

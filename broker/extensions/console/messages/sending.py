@@ -31,9 +31,11 @@ from millstream.broker.extensions.console.messages.line_sending import AUTO, Lin
 from millstream.broker.extensions.console.messages.message_section import partitioner_field
 from millstream.broker.extensions.console.messages.messages import CHARACTERS_MAX, read_record
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
+from millstream.broker.extensions.console.own_thread import CHECKERS
 from millstream.broker.extensions.console.parameters import chosen_partitioner, headers_of, is_checked, whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import form, labelled, page, partition_field, select
+from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
 from millstream.broker.extensions.schemas.values.decoding import Decoder, Schemas
 from millstream.broker.extensions.schemas.values.doubts import DoubtReport
 from millstream.broker.extensions.schemas.values.encoding import Encoder
@@ -51,7 +53,6 @@ from millstream.broker.extensions.schemas.values.framing import (
 )
 from millstream.broker.extensions.schemas.values.record_lines import Encoders
 from millstream.broker.extensions.schemas.values.schemas import AskRegistry, ValueSchema, find_schema, find_version
-from millstream.broker.limited_patterns import WORKER_S_MAX, MatchingTime
 from millstream.broker.metadata import SCHEMAS, TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
@@ -104,7 +105,7 @@ async def new_message(visitor: Visitor, topic: TopicImage, parameters: Mapping[s
     record = await _existing(visitor, topic, partition, offset)
     schemas = await visitor.schemas.load(topic.name, schema_names([record]))
     (key, view.key_format), (value, view.value_format) = [
-        await asyncio.to_thread(_typeable, record, side, schemas) for side in SIDES
+        await asyncio.wrap_future(CHECKERS.submit(_typeable, record, side, schemas)) for side in SIDES
     ]
     view.key, view.value = key.text or "", value.text
     view.notes += [each.note for each in (key, value) if each.note]
@@ -177,7 +178,7 @@ def _is_written_back(data: Framed, side: Side, decoder: Decoder) -> bool:
     reading = decoder.read(data.payload)
     if reading.loss:
         return False
-    encoded = Encoder(decoder.schema).encode_text(reading.text)
+    encoded = Encoder(decoder.schema, engine=JsonEngine()).encode_text(reading.text)
     payload = encoded.place + encoded.data
     if payload == data.payload:
         return True
@@ -267,14 +268,14 @@ async def send_message(
     headers: list[Header] = [(name, text.encode("utf-8", "surrogateescape")) for name, text in headers_of(form)]
     key: bytes | None
     value = None
-    matching = MatchingTime(WORKER_S_MAX)
-    key, key_header = await _content(visitor, topic.name, form, "key", warn, matching)
+    engine = JsonEngine()
+    key, key_header = await _content(visitor, topic.name, form, "key", warn, engine)
     if key_header is not None:
         headers = with_schema_header(headers, "key", key_header)
     elif not key and not is_checked(form, "keeps_empty_key"):
         key = None
     if not is_checked(form, "is_null"):
-        value, value_header = await _content(visitor, topic.name, form, "value", warn, matching)
+        value, value_header = await _content(visitor, topic.name, form, "value", warn, engine)
         if value_header is not None:
             headers = with_schema_header(headers, "value", value_header)
     elif form.get("value"):
@@ -328,7 +329,7 @@ async def _produce(
 
 
 async def _content(
-    visitor: Visitor, topic: str, form: Form, name: Side, warn: Warn, matching: MatchingTime
+    visitor: Visitor, topic: str, form: Form, name: Side, warn: Warn, engine: JsonEngine
 ) -> tuple[bytes, bytes | None]:
     """The bytes of the key or value in the form, and the value of the header that names its schema, or None."""
     # Browsers send line breaks as CR LF.
@@ -346,15 +347,15 @@ async def _content(
     if name == "key" and not text:
         return b"", None
     try:
-        encoder = await _find_encoder(visitor, written_as, f"{topic}-{name}", matching)
+        encoder = await _find_encoder(visitor, written_as, f"{topic}-{name}", engine)
         text.encode()  # raises a ValueError if the form had bytes that are not UTF-8
-        encoded = await asyncio.to_thread(encoder.encode_text, text, DoubtReport(name, warn))
+        encoded = await asyncio.wrap_future(CHECKERS.submit(encoder.encode_text, text, DoubtReport(name, warn)))
     except ValueError as error:
         raise HttpError(HTTPStatus.BAD_REQUEST, f"the {name} was not sent: {error}") from None
     return (encoded.data, encoded.header()) if written_as.startswith(GUID) else (encoded.with_prefix(), None)
 
 
-async def _find_encoder(visitor: Visitor, written_as: str, subject: str, matching: MatchingTime) -> Encoder:
+async def _find_encoder(visitor: Visitor, written_as: str, subject: str, engine: JsonEngine) -> Encoder:
     """The encoder for the schema that `written_as` names. `subject` gives an id its context. Raises ValueError."""
     wanted, ask = _wanted_schema(written_as), visitor.registry_to_read()
     if ask is None:
@@ -375,7 +376,7 @@ async def _find_encoder(visitor: Visitor, written_as: str, subject: str, matchin
             finding.cancel()
             raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "nothing was sent: the registry does not answer") from None
 
-    return await asyncio.to_thread(Encoder, schema, version if isinstance(wanted, str) else None, matching)
+    return await asyncio.to_thread(Encoder, schema, version if isinstance(wanted, str) else None, engine)
 
 
 def _wanted_schema(written_as: str) -> str | SchemaName:
@@ -395,14 +396,15 @@ async def line_encoders(visitor: Visitor, topic: str, form: Form) -> Encoders:
     """The encoders for sending many messages at once.
 
     The fields are `key_format` and `value_format`: text or a schema."""
-    matching = MatchingTime(WORKER_S_MAX)
+    task = asyncio.current_task()
+    engine = JsonEngine(lambda: task and task.cancelling())
 
     async def encoder(side: Side) -> Encoder | None:
         written_as = form.get(f"{side}_format") or TEXT
         if written_as == AUTO:
             written_as = f"{SUBJECT}{topic}-{side}"
         try:
-            return None if written_as == TEXT else await _find_encoder(visitor, written_as, f"{topic}-{side}", matching)
+            return None if written_as == TEXT else await _find_encoder(visitor, written_as, f"{topic}-{side}", engine)
         except ValueError as error:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent: {error}") from None
 

@@ -20,6 +20,7 @@ from typing import Any
 
 from millstream.broker.extensions.schemas.expansion import Expansion
 from millstream.broker.extensions.schemas.json_text import (
+    NAMES_SEARCHED_MAX,
     java_double,
     read_json_with_comments,
     sorted_keys,
@@ -127,6 +128,10 @@ class AvroSchema:
     def names(self) -> list[str]:
         return [word for word in words_in(self.text) if word != "namespace"]  # a full name can stand for it
 
+    @cached_property
+    def fingerprint(self) -> int:
+        return hash(_write(self.root, "", set(), _Style.NORMALIZED))
+
     def is_layout_of(self, other: AvroSchema) -> bool:
         return self.text == other.text
 
@@ -134,7 +139,9 @@ class AvroSchema:
         """Does nothing: `parse_avro` has made all checks."""
 
     def may_be_in(self, text: str) -> bool:
-        return True
+        """A text without "fields" can be the name of a referenced record."""
+        fields = self.root.fields[:-NAMES_SEARCHED_MAX:-1]
+        return "\\u" in text or '"fields"' not in text or all(each.name in text for each in fields)
 
     def likeness(self, other: AvroSchema) -> tuple[bool, ...]:
         """Schemas are the same if they only differ in the order of properties, aliases and the keys of defaults."""

@@ -4,27 +4,20 @@ They check no meta-schema. They read the keywords of the schema's draft that the
 kind or a reference to nothing. So they accept harmless flaws, such as an empty `required` or one example without a
 list. Definitions that nothing refers to do not count.
 
-A schema that the meta-schema of its draft allows is accepted, too.
+The tables also accept what only the meta-schema of a draft allows, such as a list in `items` in draft 2019-09.
 """
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import Any
 
-from jsonschema import FormatChecker
-from jsonschema.exceptions import SchemaError
-from jsonschema.validators import Draft7Validator, validator_for
-
-from millstream.broker.extensions.schemas.json_schema.references import entered, look_up
+from millstream.broker.extensions.schemas.json_schema.references import PARTS_BY_NAME, Documents
 from millstream.broker.extensions.schemas.json_text import write_json
 
 TEXT_IN_ERRORS_MAX = 100
 _TYPES = ("array", "boolean", "integer", "null", "number", "object", "string")
-# Turns off format checks when a schema is validated: its patterns are JavaScript's, which Python may refuse.
-_NO_FORMATS = FormatChecker(())
 
 _Test = Callable[[Any], bool]
 
@@ -67,7 +60,6 @@ _PARTS_2019: Mapping[str, _Test] = {
     "prefixItems": _list_of(_SCHEMA),
     "dependentSchemas": _object_of(_SCHEMA),
 }
-_PARTS_BY_NAME = ("dependencies", "dependentSchemas", "patternProperties", "properties")
 _VALUES: Mapping[str, _Test] = {
     **dict.fromkeys(("$ref", "title", "description", "pattern", "format"), _is(str)),
     **dict.fromkeys(("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum"), _NUMBER),
@@ -86,57 +78,39 @@ _VALUES_2019: Mapping[str, _Test] = {
     **dict.fromkeys(("readOnly", "writeOnly", "deprecated"), _is(bool)),
     "dependentRequired": _object_of(_NAMES),
 }
+_ANY_LIMITS = dict.fromkeys(("exclusiveMinimum", "exclusiveMaximum"), _either(_NUMBER, _is(bool)))
 # By a part of the address in `$schema`. Any other schema is read as draft 7.
 _DRAFTS = {
     "draft-04": (_PARTS_4, _VALUES_4),
-    "json-schema.org/schema": (_PARTS_4, _VALUES_4),
+    "json-schema.org/schema": (_PARTS_4, {**_VALUES, **_ANY_LIMITS}),
     "draft-06": (_PARTS_6, _VALUES_6),
-    "draft/2019-09": (_PARTS_2019, _VALUES_2019),
+    "draft/2019-09": ({**_PARTS_2019, "items": _PARTS_4["items"]}, _VALUES_2019),
     "draft/2020-12": (_PARTS_2019, _VALUES_2019),
     "": (_PARTS_7, _VALUES_7),
 }
 
 
-def check_json_schema(content: Any, scope: Any) -> None:
+def check_json_schema(documents: Documents) -> None:
     """Raises ValueError with the reason, or RecursionError."""
-    if not isinstance(content, dict):
-        return
-    draft = content.get("$schema", "")
+    root = documents.roots[0].content
+    draft = root.get("$schema", "") if isinstance(root, dict) else ""
     if not isinstance(draft, str | None):
         raise ValueError("$schema must be a string")
     parts, values = next(tables for name, tables in _DRAFTS.items() if name in (draft or ""))
-    flaws = list(_flaws(content, entered(content, scope), parts, values))
-    if flaws and not _meta_schema_allows(content):
-        raise ValueError(flaws[0])
-
-
-def _flaws(root: Any, root_scope: Any, parts: Mapping[str, _Test], values: Mapping[str, _Test]) -> Iterator[str]:
-    """The keywords with a wrong value. Raises ValueError for a reference to nothing."""
-    waiting, seen = [(root, root_scope)], set()
+    waiting, seen = [root], set()
     while waiting:
-        content, scope = waiting.pop()
+        content = waiting.pop()
         if not isinstance(content, dict) or id(content) in seen:
             continue
         seen.add(id(content))
         if isinstance(content.get("$ref"), str):
-            waiting.append(look_up(content["$ref"], scope))
-            if parts is not _PARTS_2019:  # the earlier drafts ignore everything beside a reference
+            waiting.append(documents.look_up(content).content)
+            if values is not _VALUES_2019:  # the earlier drafts ignore everything beside a reference
                 continue
         for key, value in content.items():
             test = parts.get(key) or values.get(key)
             if test is not None and not test(value):
                 text = repr(value) if isinstance(value, str) else write_json(value)
-                yield f"{text[:TEXT_IN_ERRORS_MAX]} is not valid as the value of {key}"
+                raise ValueError(f"{text[:TEXT_IN_ERRORS_MAX]} is not valid as the value of {key}")
             if key in parts:
-                is_by_name = key in _PARTS_BY_NAME and isinstance(value, dict)
-                inner = value.values() if is_by_name else value if isinstance(value, list) else [value]
-                waiting += [(each, entered(each, scope)) for each in inner]
-
-
-def _meta_schema_allows(content: Any) -> bool:
-    plain = json.loads(write_json(content))
-    try:
-        validator_for(plain, default=Draft7Validator).check_schema(plain, format_checker=_NO_FORMATS)
-    except (SchemaError, AttributeError):  # the second one for a `$schema` of null
-        return False
-    return True
+                waiting += value.values() if key in PARTS_BY_NAME else value if isinstance(value, list) else [value]

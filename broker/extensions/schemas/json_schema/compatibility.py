@@ -12,9 +12,10 @@ from decimal import Decimal
 from typing import Any
 
 from millstream.broker.extensions.schemas.expansion import Expansion
+from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
 from millstream.broker.extensions.schemas.json_schema.schema import JsonSchema, JsonType, model_of
+from millstream.broker.extensions.schemas.json_schema.values import is_found
 from millstream.broker.extensions.schemas.json_text import sorted_keys, write_json
-from millstream.broker.limited_patterns import WORKER_S_MAX, InvalidPattern, MatchingTime, PatternSet
 
 # How many pairs of subschemas one check may compare. Nested allOf, anyOf and oneOf can need very many.
 COMPARISONS_MAX = 30_000
@@ -36,16 +37,18 @@ _LENIENT = frozenset({
 
 
 def json_problems(
-    reader: JsonSchema, writer: JsonSchema, *, is_lenient: bool = False, matching: MatchingTime | None = None
+    reader: JsonSchema, writer: JsonSchema, *, is_lenient: bool = False, engine: JsonEngine | None = None
 ) -> list[JsonProblem]:
     """The incompatibilities of two JSON schemas. Empty if all data that is valid for `writer` is valid for `reader`.
 
-    `is_lenient` lets optional properties come and go. `matching` is the time for patterns, if several comparisons share
-    it. Raises ValueError if the schemas cannot be compared."""
-    comparison = _Comparison(_LENIENT if is_lenient else frozenset(), matching or MatchingTime(WORKER_S_MAX))
+    `is_lenient` lets optional properties come and go. `engine` matches the patterns, if several comparisons share its
+    time. Raises ValueError if the schemas cannot be compared."""
+    comparison = _Comparison(_LENIENT if is_lenient else frozenset(), engine or JsonEngine())
     try:
-        return comparison.compare(model_of(writer.content, writer.scope), model_of(reader.content, reader.scope))
-    except (TypeError, AttributeError, ArithmeticError):  # an imported schema was never checked
+        return comparison.compare(
+            model_of(writer.content, writer.documents), model_of(reader.content, reader.documents)
+        )
+    except (TypeError, AttributeError, LookupError, ArithmeticError):  # an imported schema was never checked
         raise ValueError("a keyword has a value of the wrong kind") from None
 
 
@@ -54,10 +57,9 @@ class _Comparison:
 
     `old` is the schema of the writer, and `new` that of the reader. None stands for a missing schema."""
 
-    def __init__(self, allowed: frozenset[str], matching: MatchingTime) -> None:
+    def __init__(self, allowed: frozenset[str], engine: JsonEngine) -> None:
         self._allowed = allowed
-        self._matching = matching
-        self._patterns = PatternSet()
+        self.engine = engine
         # Cached results by the `_identity` of the old and the new schema. None marks a pair that is still being
         # compared, so that a recursive reference to it counts as compatible.
         self._results: dict[tuple[_Identity, _Identity], list[JsonProblem] | None] = {}
@@ -70,7 +72,7 @@ class _Comparison:
             return []
         if old_content is None:
             return [("SCHEMA_ADDED", path)]
-        return _below(path, self.compare(model_of(old_content, old.scope), model_of(new_content, new.scope)))
+        return _below(path, self.compare(model_of(old_content, old.documents), model_of(new_content, new.documents)))
 
     def compare(self, old: JsonType, new: JsonType) -> list[JsonProblem]:
         """The problems of reading data of `old` with `new`. Their paths are relative to these parts."""
@@ -86,12 +88,6 @@ class _Comparison:
             raise ValueError("the schemas have too many differences")
         self._expansion.add(sum([len(path) for _, path in problems]))
         return problems
-
-    def matches(self, pattern: str, name: str) -> bool:
-        try:
-            return self._patterns.is_found(pattern, name, self._matching)
-        except InvalidPattern:
-            return False
 
     def _compare(self, old: JsonType, new: JsonType) -> list[JsonProblem]:
         if self._is_covered(old, new):
@@ -120,7 +116,7 @@ def _identity(each: JsonType) -> _Identity:
 
 
 def parts_of(combined: JsonType) -> list[JsonType]:
-    return [each if isinstance(each, JsonType) else model_of(each, combined.scope) for each in combined.parts]
+    return [each if isinstance(each, JsonType) else model_of(each, combined.documents) for each in combined.parts]
 
 
 def _below(path: str, problems: list[JsonProblem]) -> list[JsonProblem]:
@@ -227,7 +223,7 @@ def _added_property(comparison: _Comparison, old: JsonType, new: JsonType, name:
     is_required, has_default = name in new.node.get("required", ()), _has_default(content)
     allowed = _content_for(comparison, old.node, name)
     if allowed is True:
-        if model_of(content, new.scope).kind == "any":
+        if model_of(content, new.documents).kind == "any":
             return []
         if not is_required:
             return [("OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", path)]
@@ -251,7 +247,7 @@ def _content_for(comparison: _Comparison, node: Mapping[str, Any], name: str) ->
     """The schema for a property that `properties` does not name. True if everything is valid, False if nothing is."""
     patterns = node.get("patternProperties", {})
     for pattern, content in patterns.items():
-        if comparison.matches(pattern, name):
+        if is_found(pattern, name, comparison.engine):
             return content
     additional = node.get("additionalProperties", node.get("unevaluatedProperties", True))
     # As in Confluent's registry, an object with `patternProperties` counts as refusing other names, unless it has a
@@ -354,7 +350,7 @@ def _items(node: Mapping[str, Any]) -> tuple[list[Any], Any, Any]:
 def _added_item(
     comparison: _Comparison, old: JsonType, new: JsonType, allowed: Any, content: Any, path: str
 ) -> list[JsonProblem]:
-    if allowed is False or model_of(content, new.scope).kind == "any":
+    if allowed is False or model_of(content, new.documents).kind == "any":
         return []
     if allowed is True:
         return [("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", path)]

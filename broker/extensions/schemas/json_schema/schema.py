@@ -10,12 +10,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, cached_property
 from typing import Any
 
 from millstream.broker.extensions.schemas.json_schema.checks import check_json_schema
-from millstream.broker.extensions.schemas.json_schema.references import entered, followed, scope_of
+from millstream.broker.extensions.schemas.json_schema.references import Documents
 from millstream.broker.extensions.schemas.json_text import (
+    NAMES_SEARCHED_MAX,
     read_first_json,
     sorted_keys,
     with_javas_numbers,
@@ -49,26 +50,30 @@ class JsonType:
     """
 
     kind: str
+    documents: Documents
     node: Mapping[str, Any] = field(default_factory=lambda: _EMPTY)
     type: str = ""
     criterion: str = ""
     parts: list[Any] = field(default_factory=list)
-    scope: Any = None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class JsonSchema:
-    """A parsed JSON schema. `scope` resolves the references in `content`."""
+    """A parsed JSON schema. `documents` resolves the references in `content`."""
 
     content: Any
     text: str
-    scope: Any
+    documents: Documents
 
     @property
     def spellings(self) -> tuple[str, ...]:
         return (self.text,)
 
-    @property
+    @cached_property
+    def fingerprint(self) -> int:
+        return hash(with_javas_numbers(write_json(sorted_keys(self.content))))
+
+    @cached_property
     def names(self) -> list[str]:
         return words_in(self.text)
 
@@ -77,12 +82,12 @@ class JsonSchema:
 
     def check(self, *, is_strict: bool) -> None:
         """Raises ValueError with the reason, or RecursionError."""
-        check_json_schema(self.content, self.scope)
+        check_json_schema(self.documents)
         if is_strict and any(name.startswith("$$") for name in self._properties):
             raise ValueError("the name of a property must not begin with $$")
 
     def may_be_in(self, text: str) -> bool:
-        return True
+        return "\\u" in text or all(name in text for name in self.names[:-NAMES_SEARCHED_MAX:-1])
 
     def likeness(self, other: JsonSchema) -> tuple[bool, ...]:
         """Schemas are the same if their canonical texts are, as Java writes them."""
@@ -108,36 +113,37 @@ def parse_json_schema(text: str, references: Mapping[str, str], *, normalize: bo
     if not isinstance(content, dict | bool):
         raise ValueError("a JSON schema is an object, true or false")
     read_once = cache(read_first_json)  # several names can refer to one schema
-    scope = scope_of(content, {name: read_once(reference) for name, reference in references.items()})
-    return JsonSchema(content, write_json(sorted_keys(content) if normalize else content), scope)
+    documents = Documents(content, {name: read_once(reference) for name, reference in references.items()})
+    return JsonSchema(content, write_json(sorted_keys(content) if normalize else content), documents)
 
 
-def model_of(content: Any, scope: Any) -> JsonType:
+def model_of(content: Any, documents: Documents) -> JsonType:
     """Convert a schema or subschema to the `JsonType` that compatibility checks compare.
 
     Raises ValueError for a reference that cannot be resolved."""
-    content, scope = followed(content, entered(content, scope))
+    content = documents.followed(content)
     if not isinstance(content, dict):
-        return JsonType("never" if content is False else "any")
-    parts = _parts(content, scope)
+        return JsonType("never" if content is False else "any", documents)
+    parts = _parts(content, documents)
     if not parts:
-        return JsonType("any", content, scope=scope)
-    return parts[0] if len(parts) == 1 else JsonType("combined", content, "", "allOf", parts, scope)
+        return JsonType("any", documents, content)
+    return parts[0] if len(parts) == 1 else JsonType("combined", documents, content, "", "allOf", parts)
 
 
-def _parts(node: Mapping[str, Any], scope: Any) -> list[JsonType]:
-    parts = [JsonType(kind, node, scope=scope) for kind in ("enum", "const", "not") if kind in node]
-    parts += [JsonType("combined", node, "", key, list(node[key]), scope) for key in _CRITERIA if key in node]
+def _parts(node: Mapping[str, Any], documents: Documents) -> list[JsonType]:
+    parts = [JsonType(kind, documents, node) for kind in ("enum", "const", "not") if kind in node]
+    parts += [JsonType("combined", documents, node, "", key, list(node[key])) for key in _CRITERIA if key in node]
     types = node.get("type")
     if isinstance(types, str):
-        parts.append(_typed(types, node, scope))
+        parts.append(_typed(types, node, documents))
     elif isinstance(types, list):
-        parts.append(JsonType("combined", node, "", "anyOf", [_typed(each, node, scope) for each in types], scope))
+        alternatives = [_typed(each, node, documents) for each in types]
+        parts.append(JsonType("combined", documents, node, "", "anyOf", alternatives))
     else:
-        parts += [JsonType(kind, node, scope=scope) for kind, keywords in _KEYWORDS.items() if keywords & node.keys()]
+        parts += [JsonType(kind, documents, node) for kind, keywords in _KEYWORDS.items() if keywords & node.keys()]
     return parts
 
 
-def _typed(name: str, node: Mapping[str, Any], scope: Any) -> JsonType:
+def _typed(name: str, node: Mapping[str, Any], documents: Documents) -> JsonType:
     # JSON Schema's `integer` is a number with one more limit, so it is compared as a number.
-    return JsonType("number" if name == "integer" else name, node, name, scope=scope)
+    return JsonType("number" if name == "integer" else name, documents, node, name)

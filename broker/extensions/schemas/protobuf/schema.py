@@ -22,6 +22,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError
 
+from millstream.broker.extensions.schemas.json_text import NAMES_SEARCHED_MAX
 from millstream.broker.extensions.schemas.protobuf.descriptors import Descriptors
 from millstream.broker.extensions.schemas.protobuf.layout import canonical_text
 from millstream.broker.extensions.schemas.protobuf.names import Names
@@ -30,8 +31,6 @@ from millstream.broker.extensions.schemas.protobuf.parser import TEXT_IN_ERRORS_
 from millstream.broker.extensions.schemas.protobuf.text import text_of_descriptor
 from millstream.broker.extensions.schemas.protobuf.tree import Block, EnumValue, Field, Member, Option
 
-# How many names `may_be_in` searches for.
-NAMES_SEARCHED_MAX = 20
 _NUMBERED_NAME = re.compile(r"\b(\w+) = -?\d+;")
 
 
@@ -90,6 +89,10 @@ class ProtobufSchema:
     def names(self) -> list[str]:
         return list(_member_names(self._tree))
 
+    @cached_property
+    def fingerprint(self) -> int:
+        return hash(frozenset(self.names))
+
     def is_layout_of(self, other: ProtobufSchema) -> bool:
         """A descriptor has no layout of its own, except that the entries of maps count in the indexes of messages."""
         if self.is_from_descriptor and not self._normalize and not _has_message_beside_map(self._tree):
@@ -97,7 +100,7 @@ class ProtobufSchema:
         return self.text == other._plain_text
 
     def may_be_in(self, text: str) -> bool:
-        if not all(name in text for name in self.names[-NAMES_SEARCHED_MAX:]):
+        if not all(name in text for name in self.names[:-NAMES_SEARCHED_MAX:-1]):
             return False
         has_comments = "//" in text or "/*" in text
         return has_comments or self._words.issuperset(_NUMBERED_NAME.findall(text))

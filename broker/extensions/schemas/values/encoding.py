@@ -13,16 +13,15 @@ from typing import Any, NamedTuple
 
 from millstream.broker.client.exact_json import read_number, write_exactly
 from millstream.broker.config.text_files import parse_json
+from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
 from millstream.broker.extensions.schemas.values.doubts import Doubt, DoubtReport
 from millstream.broker.extensions.schemas.values.framing import name_bytes
-from millstream.broker.extensions.schemas.values.schemas import ValueSchema, require_packages
-from millstream.broker.limited_patterns import MatchingTime
+from millstream.broker.extensions.schemas.values.schemas import WRITTEN_WITH, ValueSchema, require_packages
 from millstream.protocol.records.varint import read_varint
 
 # How many other versions of its subject an encoder looks for.
 VERSIONS_MAX = 1000
 ID_MAX = 2**31 - 1
-_MODULES = {"JSON": ("jsonschema",), "PROTOBUF": ("google.protobuf", "grpc_tools")}
 _ONLY_REFUSALS = DoubtReport("value", lambda sentence: None)
 _NO_OBJECT = Doubt('is no JSON object, and is accepted only because the schema has no "type": write an object in { }')
 
@@ -66,8 +65,8 @@ _FormatOf = Callable[[ValueSchema], _Format]
 class Encoder:
     """Writes values with one schema. `find_version` looks up another version by its id, see `encode`.
 
-    `matching` limits the time of a JSON schema's patterns for all values together. A node passes one for each request.
-    Without it, each value has a limit of its own.
+    `engine` checks all values of a JSON schema within one limit. A node must pass one for each request, because the
+    checks otherwise hold its GIL.
 
     The constructor takes long for a large schema, and raises ValueError if the schema cannot be used."""
 
@@ -75,10 +74,10 @@ class Encoder:
         self,
         schema: ValueSchema,
         find_version: Callable[[int], ValueSchema | None] | None = None,
-        matching: MatchingTime | None = None,
+        engine: JsonEngine | None = None,
     ) -> None:
-        require_packages(schema.type, _MODULES)
-        formats: dict[str, _FormatOf] = {"AVRO": _avro, "JSON": partial(_json, matching), "PROTOBUF": _protobuf}
+        require_packages(schema.type, WRITTEN_WITH)
+        formats: dict[str, _FormatOf] = {"AVRO": _avro, "JSON": partial(_json, engine), "PROTOBUF": _protobuf}
         try:
             self._format = formats[schema.type](schema)
         except (KeyError, ValueError, RecursionError) as error:
@@ -86,7 +85,7 @@ class Encoder:
         self.is_for_text = self._format.is_for_text
         self._schema = schema
         self._find_version = find_version
-        self._matching = matching
+        self._engine = engine
         self._versions: dict[int, Encoder | None] = {schema.id: None}
 
     def encode(self, value: Any, read_with: int | None = None, report: DoubtReport = _ONLY_REFUSALS) -> Encoded:
@@ -156,7 +155,7 @@ class Encoder:
         if self._find_version is not None and number not in self._versions and len(self._versions) < VERSIONS_MAX:
             self._versions[number] = None
             if (schema := self._find_version(number)) is not None:
-                self._versions[number] = Encoder(schema, matching=self._matching)
+                self._versions[number] = Encoder(schema, engine=self._engine)
         return self._versions.get(number)
 
 
@@ -190,10 +189,10 @@ def _avro(given: ValueSchema) -> _Format:
     return _Format(write, is_for_text, schema, partial(keeps_type, schema))
 
 
-def _json(matching: MatchingTime | None, given: ValueSchema) -> _Format:
+def _json(engine: JsonEngine | None, given: ValueSchema) -> _Format:
     from millstream.broker.extensions.schemas.json_schema.values import JsonValues
 
-    values = JsonValues(given.text, given.references, matching)
+    values = JsonValues(given.text, given.references, engine)
     # "properties" and "required" do not apply to other values than objects.
     lacks_type = "type" not in values.root_keywords and values.root_keywords & {"properties", "required"}
 
@@ -202,7 +201,7 @@ def _json(matching: MatchingTime | None, given: ValueSchema) -> _Format:
             data = write_exactly(value, (",", ":")).encode()
         except ValueError:
             raise ValueError("NaN and Infinity are not numbers of JSON: use null or a text") from None
-        values.check(value)
+        values.check(data)
         if lacks_type and not isinstance(value, dict | None):
             doubts.append(_NO_OBJECT)
         return b"", data

@@ -17,10 +17,10 @@ from contextlib import suppress
 import msgspec
 
 from millstream.broker.client.number_types import NumberType
+from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
 from millstream.broker.extensions.schemas.values.encoding import Encoder
 from millstream.broker.extensions.schemas.values.framing import SchemaUse, framed
 from millstream.broker.extensions.schemas.values.schemas import ValueSchema
-from millstream.broker.limited_patterns import WORKER_S_MAX, MatchingTime
 from millstream.protocol.records import Record
 
 # The most schemas for which `problems` says why the key does not fit.
@@ -40,7 +40,7 @@ class ExactKey:
         self._text = text
         self._data = text.encode("utf-8", "surrogateescape") if number_type is None else number_type.write(text)
         self._tests: dict[SchemaUse, Callable[[bytes], bool]] = {}
-        self._matching = MatchingTime(WORKER_S_MAX)
+        self._engine = JsonEngine()
         self.can_have_schema = number_type is None
         self.problems: list[str] = []
 
@@ -64,7 +64,7 @@ class ExactKey:
 
     def _test_for(self, schema: ValueSchema) -> Callable[[bytes], bool]:
         try:
-            encoded = Encoder(schema, matching=self._matching).encode_text(self._text)
+            encoded = Encoder(schema, engine=self._engine).encode_text(self._text)
         except ValueError as error:
             if len(self.problems) < PROBLEMS_MAX:
                 self.problems.append(f"Keys with the schema {schema.id} cannot be this key: {str(error).rstrip('.')}.")

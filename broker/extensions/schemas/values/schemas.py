@@ -16,7 +16,9 @@ from millstream.broker.installation import how_to_install_extra
 # Limit of the direct and indirect references of a schema.
 REFERENCES_MAX = 100
 _SERIALIZED = {"format": "serialized"}
-_PACKAGES = {"google.protobuf": "protobuf", "grpc_tools": "grpcio-tools"}
+# The Python modules that each type needs, in the registry and to write values.
+WRITTEN_WITH = {"AVRO": (), "JSON": ("jsonschema_rs",), "PROTOBUF": ("google.protobuf", "grpc_tools")}
+_PACKAGES = {"google.protobuf": "protobuf", "grpc_tools": "grpcio-tools", "jsonschema_rs": "jsonschema-rs"}
 
 # Sends a GET request with (path, query) to the registry, and returns the parsed JSON. Returns None if the registry has
 # no such schema, or did not answer.
@@ -96,14 +98,17 @@ async def find_references(schema: Mapping[str, Any], ask: AskRegistry, form: str
     return found
 
 
+def is_installed(module: str) -> bool:
+    try:
+        return find_spec(module) is not None
+    except ModuleNotFoundError:  # the parent package of a dotted name is missing
+        return False
+
+
 def require_packages(kind: str, needed: Mapping[str, tuple[str, ...]]) -> None:
     """Raises ValueError if a module that `needed` lists for this type of schema is missing."""
     for module in needed.get(kind, ()):
-        try:
-            is_installed = find_spec(module) is not None
-        except ModuleNotFoundError:  # the parent package of a dotted name is missing
-            is_installed = False
-        if not is_installed:
+        if not is_installed(module):
             package = _PACKAGES.get(module, module)
             advice = how_to_install_extra("schemas")
             raise ValueError(f"values with a schema of the type {kind} need the package {package}: {advice}")

@@ -199,8 +199,8 @@ def test_schema_of_another_type_is_refused_with_both_types(registry: ConsoleClie
 @pytest.mark.exhaustive
 def test_patterns_have_one_time_limit_for_all_lines_of_an_import(registry: ConsoleClient) -> None:
     registry.change("/topics", name="slow")
-    registry.change("/schemas", subject="slow", type="JSON", schema='{"type": "string", "pattern": "^(a|aa)+$|!"}')
-    line, form = "a" * 26 + "!\n", {"value_format": "schema:slow"}
+    registry.change("/schemas", subject="slow", type="JSON", schema='{"type": "string", "pattern": "^(a|aa)+(?=b)|!"}')
+    line, form = "a" * 22 + "!\n", {"value_format": "schema:slow"}
 
     status, reason = registry.refusal("/topics/slow/lines", {"lines": line * 5000, **form})
 

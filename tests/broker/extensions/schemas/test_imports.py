@@ -12,7 +12,7 @@ PACKAGES = (
     "millstream.broker.extensions.mirrors",
     "millstream.broker.controller.mirrors",
     "h11",
-    "jsonschema",
+    "jsonschema_rs",
     "regex",
     "google",
     "grpc_tools",

@@ -203,21 +203,23 @@ def test_very_complex_combinations_are_refused() -> None:
         json_problems(parse(nested(4, 1)), parse(nested(4, 2)))
 
 
-@pytest.mark.exhaustive
-def test_pattern_that_takes_too_long_is_refused() -> None:
+@pytest.mark.slow
+@pytest.mark.parametrize("pattern", [r"^(a|aa)+\1$", "((a{1000}){1000}){1000}", "("])
+def test_pattern_that_cannot_be_matched_is_not_guessed(pattern) -> None:
     old = {"type": "object", "properties": {"a" * 60 + "!": INTEGER}}
-    new = {"type": "object", "patternProperties": {"(a|aa)+$": INTEGER}}
+    new = {"type": "object", "patternProperties": {pattern: INTEGER}}
 
-    with pytest.raises(ValueError, match="takes too long"):
+    with pytest.raises(ValueError, match=r"limit for backtracking|cannot be used"):
         json_problems(parse(old), parse(new))
 
 
-@pytest.mark.slow
-def test_pattern_with_a_billion_repetitions_is_compared() -> None:
-    old = {"type": "object", "properties": {"a": INTEGER}}
-    new = {"type": "object", "patternProperties": {"a|((b{1000}){1000}){1000}": {"type": "string"}}}
+@pytest.mark.exhaustive
+def test_matches_of_one_comparison_share_one_limit() -> None:
+    old = {"patternProperties": {f"^x{each}$": INTEGER for each in range(3000)}}
+    new = {"properties": {f"name{each}": INTEGER for each in range(3000)}}
 
-    assert "TYPE_CHANGED" in dict(json_problems(parse(old), parse(new)))
+    with pytest.raises(ValueError, match="takes too long"):
+        json_problems(parse(new), parse(old))
 
 
 @pytest.mark.usefixtures("little_memory")

@@ -12,9 +12,8 @@ from support.schemas.memory_registry import Registry
 
 from millstream.broker.extensions.schemas import records
 from millstream.broker.extensions.schemas.errors import RegistryError
+from millstream.broker.extensions.schemas.parsing import parsed_schemas
 from millstream.broker.extensions.schemas.routes import RegistryRequest, answer
-from millstream.broker.extensions.schemas.values.encoding import Encoder
-from millstream.broker.extensions.schemas.values.schemas import ValueSchema
 
 
 def record(*names: str) -> dict[str, Any]:
@@ -529,7 +528,24 @@ def test_json_schema_is_found_with_its_numbers_as_java_writes_them() -> None:
         assert registry.refusal("POST", "/subjects/a", other) == (404, 40403)
 
 
-@pytest.mark.parametrize("schema", [{"$schema": True}, {"$id": ["a"]}, {"multipleOf": 0}])
-def test_value_for_a_flawed_json_schema_is_refused_with_a_reason(schema: dict[str, Any]) -> None:
-    with pytest.raises(ValueError, match=r"is not a string|of the wrong kind"):
-        Encoder(ValueSchema(1, None, "JSON", json.dumps(schema), {})).encode(5)
+@pytest.mark.parametrize("kind", ["AVRO", "JSON", "PROTOBUF"])
+def test_new_version_does_not_parse_the_older_ones(kind: str) -> None:
+    registry = Registry()
+
+    def register(number: int) -> int:
+        """Some versions differ in a name, and others only in a number."""
+        field = {"name": f"f{number // 10}x", "type": "long", "default": number}
+        text = {
+            "AVRO": json.dumps({"type": "record", "name": "R", "fields": [field]}),
+            "JSON": json.dumps({"properties": {field["name"]: {"default": number}}}),
+            "PROTOBUF": f'syntax = "proto3"; message R {{ int64 f{number} = 1; }}',
+        }[kind]
+        return registry("POST", "/subjects/a/versions", {"schemaType": kind, "schema": text})["id"]
+
+    registry("PUT", "/config", {"compatibility": "NONE"})
+    ids = [register(number) for number in range(39)]
+    parsed_schemas._entries.clear()
+
+    assert register(39) == 40
+    assert len(parsed_schemas._entries) <= 3
+    assert [register(number) for number in range(39)] == ids

@@ -380,7 +380,7 @@ def test_python_objects_are_plain_text_and_numbers_for_other_formats():
         ({"$id": "urn:order", "$ref": "#/definitions/a", "definitions": {"a": {"properties": {}}}}, "7", 7, 1),
         ({"required": ["id"], "allOf": [{"type": ["object", "integer"]}]}, "7", 7, 0),
         ({}, "id=7", "id=7", 0),
-        ({"type": "string", "format": "date"}, "7", "7", 0),
+        pytest.param({"type": "string", "format": "date"}, "7", "7", 0, marks=pytest.mark.slow),
     ],
 )
 def test_json_is_stored_as_typed_with_a_warning_if_an_object_was_expected(schema, text, read, warnings):
@@ -395,7 +395,8 @@ def test_json_gets_the_warning_if_its_root_is_in_another_subject():
     assert [len(Encoder(schema).encode(each).doubts) for each in ([], {"id": 7})] == [1, 0]
 
 
-@pytest.mark.parametrize("schema", [{"$ref": "#"}, {"$ref": "missing.json"}, {"$ref": 1}, {"allOf": 1}])
+@pytest.mark.slow
+@pytest.mark.parametrize("schema", [{"$ref": "#"}, {"$ref": "a.json"}, {"$ref": 1}, {"allOf": 1}])
 def test_json_schema_without_a_usable_root_refuses_the_value(schema):
-    with pytest.raises(ValueError, match="does not match the schema"):
+    with pytest.raises(ValueError, match="cannot be used"):
         written(schema, "{}", "JSON")

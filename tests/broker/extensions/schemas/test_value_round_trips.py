@@ -451,7 +451,7 @@ WITH_ANY = 'syntax = "proto3"; import "google/protobuf/any.proto"; message A { g
         ("PROTOBUF", WITH_ANY, '{"any": {"@type": 1}}', "an Any needs"),
         ("PROTOBUF", WITH_ANY, '{"any": {"@type": "x/google.protobuf.Duration"}}', "an Any needs"),
         ("PROTOBUF", WITH_ANY, r'{"\ud800": 1}', "does not match"),
-        ("JSON", {"pattern": r"^\p{Nothing}+$"}, '"a"', "is not valid"),
+        ("JSON", {"pattern": r"^\p{Nothing}+$"}, '"a"', 'is not a "regex"'),
     ],
 )
 def test_value_on_which_a_package_fails_is_refused_with_a_reason(topic: Topic, kind, schema, line, reason) -> None:
@@ -510,7 +510,7 @@ def test_value_that_its_schema_refuses_can_be_corrected_in_the_form(topic: Topic
     form = topic.console.view(f"/topics/{topic.name}/send?partition=0&offset=0")
 
     assert (form["value"], form["value_format"][:3]) == ("{}", "id:")
-    assert "'id' is a required property" in form["notes"][0]
+    assert '"id" is a required property' in form["notes"][0]
 
 
 @pytest.mark.exhaustive

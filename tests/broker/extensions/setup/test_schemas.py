@@ -109,8 +109,8 @@ def test_mistakes_in_schemas_and_their_records_change_nothing(apply, cluster, re
 
 @pytest.mark.exhaustive
 def test_patterns_have_one_time_limit_for_a_file_of_first_records(apply, cluster, registry, topic):
-    Path("slow.json").write_text('{"type": "string", "pattern": "^(a|aa)+$|!"}')
-    Path("r.txt").write_text(("a" * 26 + "!\n") * 5000)
+    Path("slow.json").write_text('{"type": "string", "pattern": "^(a|aa)+(?=b)|!"}')
+    Path("r.txt").write_text(("a" * 22 + "!\n") * 5000)
     text = f"topics: {{{topic}: {{records: r.txt}}}}\nschemas: {{{topic}-value: {{file: slow.json, type: JSON}}}}"
 
     assert "takes too long" in apply(cluster, text, code=2).err

@@ -131,11 +131,12 @@ def test_avro_key_is_found_with_every_version_of_its_schema(node, registry, comm
     ("file", "schema", "typed", "payloads"),
     [
         ("text.avsc", '"string"', "42", [b"\x0442", b"\x0443"]),
-        (
+        pytest.param(
             "a.json",
             '{"$schema": "http://json-schema.org/draft-07/schema#"}',
             '{"a": 1, "b": 2}',
             [b'{"b":2,"a":1}', b"{}"],
+            marks=pytest.mark.slow,
         ),
         ("id.proto", 'syntax = "proto3"; message K { int64 id = 1; }', '{"id": 42}', [b"\0\x08\x2a", b"\0\x08\x2b"]),
     ],
