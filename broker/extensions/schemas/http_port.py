@@ -1,8 +1,8 @@
 """The HTTP server of the registry, for clients, and the API for other nodes.
 
-If clients of the cluster have to log in, they do it here as well (HTTP Basic). They need the permission to read the
-topic `_schemas`, and to write to it for changes. On a loopback address, the server refuses the requests that web pages
-from elsewhere make a browser send.
+If clients of the cluster have to log in, they do it here as well (HTTP Basic). Their permissions are those for the
+topic `_schemas`. On a loopback address, the server refuses the requests that web pages from elsewhere make a browser
+send.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import json
 import logging
 from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import replace
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
@@ -24,10 +25,12 @@ from millstream.broker.extensions.schemas.registry import (
     SchemaRegistry,
     error_response,
 )
-from millstream.broker.extensions.schemas.routes import RegistryRequest
+from millstream.broker.extensions.schemas.routes import FIND, RegistryRequest
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.access import is_allowed, require
 from millstream.broker.handlers.api_versions import with_apis
+from millstream.broker.handlers.create_partitions import ALTER_TOPIC
+from millstream.broker.handlers.delete_topics import DELETE_TOPIC
 from millstream.broker.hosts import host_and_port, is_loopback
 from millstream.broker.metadata import SCHEMAS
 from millstream.broker.network import Api
@@ -35,7 +38,7 @@ from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse,
 from millstream.broker.network.http_server import HttpServer, cannot_listen
 from millstream.broker.platform.memory import MemoryShares
 from millstream.broker.request import RequestContext
-from millstream.broker.security import CLUSTER_ACTION, READ_TOPIC, WRITE_TOPIC
+from millstream.broker.security import CLUSTER_ACTION, READ_TOPIC, WRITE_TOPIC, Permission
 from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.internal import SchemaRegistryRequest, SchemaRegistryResponse
@@ -53,6 +56,10 @@ MEDIA_TYPES = ("application/vnd.schemaregistry.v1+json", "application/vnd.schema
 BODY_TYPES = ("", "application/octet-stream", *MEDIA_TYPES)
 # The name of a group of registries. Confluent's registry has the same default.
 GROUP = "schema-registry"
+_NEW_SCHEMA = (
+    "The subject does not have this schema. Let an operator register it, with `millstream schemas create` or a set-up "
+    "file. WRITE would allow new versions of all subjects: "
+)
 
 
 class RegistryPort:
@@ -90,15 +97,9 @@ class RegistryPort:
         forwarded = RegistryRequest(request.method, request.path, request.query_text, request.body)
         if request.body and _media_type(request.headers.get("content-type", "")) not in BODY_TYPES:
             answered = error_response(RegistryError(415, "HTTP 415 Unsupported Media Type"))
-        elif refusal := await self._refusal(request, forwarded):
-            answered = error_response(refusal)
-        elif request.method == "GET" and (own := server_metadata(request.path, self._services.cluster_id)) is not None:
-            answered = RegistryResponse(200, json.dumps(own).encode())
         else:
-            answered = await self._registry.answer(forwarded)
-            if answered.status == HTTPStatus.NOT_FOUND and self._may_be_copied(forwarded):
-                await self._copy_new_schemas()
-                answered = await self._registry.answer(forwarded)
+            context = RequestContext(PrivateApiKey.SCHEMA_REGISTRY, 0, 0, await self._logins.session(request))
+            answered = await self._answer_user(context, forwarded)
         media_type = _response_type(request.headers.get("accept", ""))
         return HttpResponse(answered.content, media_type, HTTPStatus(answered.status))
 
@@ -120,14 +121,26 @@ class RegistryPort:
         with suppress(KafkaError):  # if the copy fails, the client gets "schema not found"
             await self._services.mirrors(msgspec.json.encode(CopySchemas()))
 
-    async def _refusal(self, request: HttpRequest, forwarded: RegistryRequest) -> RegistryError | None:
-        """The error for a client without the permission. Raises HttpError for one that has not logged in."""
-        context = RequestContext(PrivateApiKey.SCHEMA_REGISTRY, 0, 0, await self._logins.session(request))
+    async def _answer_user(self, context: RequestContext, request: RegistryRequest) -> RegistryResponse:
+        """Answer a request if the user has the permission."""
+        permission, advice = _permission_for(request), ""
         try:
-            require(self._services, context, WRITE_TOPIC if forwarded.is_change else READ_TOPIC, SCHEMAS)
+            if permission is WRITE_TOPIC and not is_allowed(self._services, context, WRITE_TOPIC, SCHEMAS):
+                require(self._services, context, READ_TOPIC, SCHEMAS)
+                found = await self._registry.answer(replace(request, method=FIND))
+                if not HTTPStatus.BAD_REQUEST <= found.status < HTTPStatus.INTERNAL_SERVER_ERROR:
+                    return found
+                advice = _NEW_SCHEMA
+            require(self._services, context, permission, SCHEMAS)
         except KafkaError as error:
-            return RegistryError(40301, error.message)
-        return None
+            return error_response(RegistryError(40301, advice + error.message))
+        if request.method == "GET" and (own := server_metadata(request.path, self._services.cluster_id)) is not None:
+            return RegistryResponse(200, json.dumps(own).encode())
+        answered = await self._registry.answer(request)
+        if answered.status == HTTPStatus.NOT_FOUND and self._may_be_copied(request):
+            await self._copy_new_schemas()
+            answered = await self._registry.answer(request)
+        return answered
 
     def _refuse_other_sites(self, request: HttpRequest) -> None:
         host = request.headers.get("host", "")
@@ -137,6 +150,14 @@ class RegistryPort:
             raise HttpError(HTTPStatus.FORBIDDEN, "use localhost or the IP address of this node")
         if not is_same_site(host, request.headers.get("origin")):
             raise HttpError(HTTPStatus.FORBIDDEN, "web pages from elsewhere may not use the registry")
+
+
+def _permission_for(request: RegistryRequest) -> Permission:
+    if not request.is_change:
+        return READ_TOPIC
+    if request.method == "POST":
+        return WRITE_TOPIC
+    return ALTER_TOPIC if request.segments[:1] in (["config"], ["mode"]) else DELETE_TOPIC
 
 
 def _media_type(text: str) -> str:

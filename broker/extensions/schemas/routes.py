@@ -64,6 +64,8 @@ from millstream.broker.extensions.schemas.subjects import (
     split,
 )
 
+# A method of our own, for a user who may only read: a registration that fails unless the subject has the schema.
+FIND = "FIND"
 _ASSOCIATION_FILTERS = {"resourceType", "associationType", "lifecycle"}
 
 
@@ -102,6 +104,11 @@ class RegistryRequest:
 
 def answer(state: RegistryState, request: RegistryRequest) -> Outcome:
     """Route a request, and return its response and records. Raises RegistryError."""
+    if request.method == FIND:
+        outcome = answer(state, replace(request, method="POST"))
+        if outcome.records:
+            raise schema_not_found()
+        return outcome
     path = [unquote(each) for each in request.path.split("/") if each]
     parameters = parse_qs(request.query, keep_blank_values=True, errors="replace")
     context = context_in_path(path[1]) if _has_context(path) else None

@@ -214,12 +214,13 @@ USERS = [
     action("/access/quotas", [CLUSTER.ALTER_CONFIGS], {"user": "$user", "quota": "producer_byte_rate", "value": 1000}),
 ]
 
+DELETE_SCHEMAS = SCHEMAS.DELETE | CLUSTER.DELETE
 OTHER_SYSTEMS = [
     Route("GET /schemas?filter=$tag", [SCHEMAS.READ], {}, [given.schema], returns="$subject"),
     Route("GET /schemas/$subject", [SCHEMAS.READ], {}, [given.schema], returns="secret_field"),
-    action("/schemas", [SCHEMAS.WRITE], {"subject": "$subject", "schema": '"int"'}),
-    action("/schemas/$subject/compatibility", [SCHEMAS.WRITE], {"level": "NONE"}, [given.schema]),
-    action("/schemas/$subject/delete", [SCHEMAS.WRITE], {"confirm": "$subject"}, [given.schema]),
+    action("/schemas", [SCHEMAS.READ, SCHEMAS.WRITE], {"subject": "$subject", "schema": '"int"'}),
+    action("/schemas/$subject/compatibility", [SCHEMAS.ALTER], {"level": "NONE"}, [given.schema]),
+    action("/schemas/$subject/delete", [DELETE_SCHEMAS], {"confirm": "$subject"}, [given.schema]),
     *[
         Route(f"GET /connect{path}", [CLUSTER.DESCRIBE], {}, [given.connect_answers(content)], returns="secret-")
         for path, content in {
@@ -239,8 +240,8 @@ def registry_read(target, fields=None):
     return Route(target, [SCHEMAS.READ], fields or {}, [given.schema], server=REGISTRY)
 
 
-def registry_change(target, fields=None, prepare=given.schema):
-    return Route(target, [SCHEMAS.WRITE], fields or {}, [prepare], changes=True, server=REGISTRY)
+def registry_change(target, grant, fields=None, prepare=given.schema):
+    return Route(target, [grant], fields or {}, [prepare], changes=True, server=REGISTRY)
 
 
 REGISTRY_ROWS = [
@@ -253,13 +254,20 @@ REGISTRY_ROWS = [
     registry_read("POST /"),
     registry_read("POST /subjects/$subject", given.REGISTRATION),
     registry_read("POST /compatibility/subjects/$subject/versions/1", {"schema": '"int"'}),
-    registry_change("POST /subjects/$new/versions", {"schema": '"int"'}),
-    registry_change("POST /contexts/:.$tag:/subjects/$new/versions", {"schema": '"int"'}),
-    registry_change("PUT /config/$subject", {"compatibility": "NONE"}),
-    registry_change("PUT /mode/$subject", {"mode": "READONLY"}),
-    registry_change("DELETE /subjects/$subject"),
-    registry_change("DELETE /subjects/$subject/versions/1"),
-    registry_change("DELETE /config/$subject", prepare=given.subject_settings),
-    registry_change("DELETE /mode/$subject", prepare=given.subject_settings),
-    registry_change("DELETE /contexts/:.$tag:", prepare=given.empty_context),
+    Route(
+        "POST /subjects/$subject/versions",
+        [SCHEMAS.READ | SCHEMAS.WRITE],
+        given.REGISTRATION,
+        [given.schema],
+        server=REGISTRY,
+    ),
+    registry_change("POST /subjects/$new/versions", SCHEMAS.WRITE, {"schema": '"int"'}),
+    registry_change("POST /contexts/:.$tag:/subjects/$new/versions", SCHEMAS.WRITE, {"schema": '"int"'}),
+    registry_change("PUT /config/$subject", SCHEMAS.ALTER, {"compatibility": "NONE"}),
+    registry_change("PUT /mode/$subject", SCHEMAS.ALTER, {"mode": "READONLY"}),
+    registry_change("DELETE /subjects/$subject", DELETE_SCHEMAS),
+    registry_change("DELETE /subjects/$subject/versions/1", DELETE_SCHEMAS),
+    registry_change("DELETE /config/$subject", SCHEMAS.ALTER, prepare=given.subject_settings),
+    registry_change("DELETE /mode/$subject", SCHEMAS.ALTER, prepare=given.subject_settings),
+    registry_change("DELETE /contexts/:.$tag:", DELETE_SCHEMAS, prepare=given.empty_context),
 ]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
@@ -31,7 +32,7 @@ from millstream.broker.metadata import SCHEMAS
 from millstream.broker.network import PeerConnection, PeerVersions
 from millstream.broker.network.http import HttpError
 from millstream.broker.request import RequestContext, Session
-from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER, READ_TOPIC, WRITE_TOPIC, Permission
+from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER, READ_TOPIC, Permission
 from millstream.protocol import Request, Response
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -109,9 +110,18 @@ class Visitor:
         # The lambda passes on no body and no method, so the caller cannot change anything.
         return None if registry is None else lambda path, query: registry(path, query)
 
-    def registry_to_change(self) -> CallRegistry | None:
-        self.require(WRITE_TOPIC, SCHEMAS)
+    def registry_to_change(self, permission: Permission) -> CallRegistry | None:
+        self.require(permission, SCHEMAS)
         return self._registry
+
+    async def is_registered(self, path: str, body: bytes) -> bool:
+        """Whether this registration would change nothing. False also if the registry refuses it, or does not answer."""
+        from millstream.broker.extensions.schemas.routes import FIND
+
+        self.require(READ_TOPIC, SCHEMAS)
+        with suppress(HttpError):
+            return self._registry is not None and bool(await self._registry(path, "", body, FIND))
+        return False
 
     def connectors_to_read(self) -> ConnectClusters:
         self.require(DESCRIBE_CLUSTER)

@@ -12,6 +12,7 @@ from urllib.parse import quote
 from millstream.broker.client.schema_checks import conflict_in
 from millstream.broker.client.schema_files import unwrapped
 from millstream.broker.extensions.console.confirmation import Effect, Unchanged, confirm, is_from_page, require_name
+from millstream.broker.extensions.console.gateway.permissions import ALTER_TOPIC, DELETE_TOPIC
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.contents import indent
 from millstream.broker.extensions.console.parameters import whole_number
@@ -29,6 +30,7 @@ from millstream.broker.extensions.schemas.refusals import TYPES, load_explanatio
 from millstream.broker.extensions.schemas.values.schemas import AskRegistry
 from millstream.broker.metadata import name_some
 from millstream.broker.network.http import HttpError
+from millstream.broker.security import WRITE_TOPIC
 from millstream.broker.text import count_text
 
 LEVELS = ("BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE")
@@ -90,9 +92,6 @@ async def subject_versions(ask: AskRegistry | None, subject: str, parameters: Ma
 
 async def register(visitor: Visitor, form: Mapping[str, str]) -> str:
     """Register a version, which the registry first compares with the earlier ones. Returns the subject."""
-    call_registry = visitor.registry_to_change()
-    if call_registry is None:
-        raise HttpError(HTTPStatus.BAD_REQUEST, "this cluster has no schema registry (schema.registry.enable)")
     for name in ("subject", "schema"):
         if not form.get(name, "").strip():
             raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} is missing")
@@ -101,27 +100,32 @@ async def register(visitor: Visitor, form: Mapping[str, str]) -> str:
     wrapped = await asyncio.to_thread(unwrapped, content["schema"])
     content |= wrapped or {}
     path = f"/subjects/{quote(subject, safe='')}/versions"
-    versions = await call_registry(path, "")
-    if subject != subject.strip() and not versions:
+    body = json.dumps(content).encode()
+    if await visitor.is_registered(path, body):
+        if is_from_page(form):
+            raise Unchanged(f"{subject} has this schema already")
+        return subject
+    call_registry = visitor.registry_to_change(WRITE_TOPIC)
+    if call_registry is None:
+        raise HttpError(HTTPStatus.BAD_REQUEST, "this cluster has no schema registry (schema.registry.enable)")
+    if subject != subject.strip() and not await call_registry(path, ""):
         raise HttpError(
             HTTPStatus.BAD_REQUEST, "the subject begins or ends with a space, so it would look like another one"
         )
     try:
-        await call_registry(path, "", json.dumps(content).encode())
+        await call_registry(path, "", body)
     except HttpError as error:
         reason = str(error)
         if error.status == HTTPStatus.CONFLICT:
             explain = await load_explanation(call_registry, subject, content, conflict_in([reason]))
             reason = ". ".join(await asyncio.to_thread(explain))
         raise HttpError(error.status, f"the schema was not registered: {reason}") from None
-    if is_from_page(form) and versions and versions == await call_registry(path, ""):
-        raise Unchanged(f"{subject} has this schema already")
     return subject
 
 
 async def change_subject(visitor: Visitor, subject: str, what: str, form: Mapping[str, str]) -> None:
     """Change a subject. `what` is `compatibility` to set the level, or `delete`. Raises HttpError."""
-    call_registry = visitor.registry_to_change()
+    call_registry = visitor.registry_to_change(DELETE_TOPIC if what == "delete" else ALTER_TOPIC)
     if call_registry is None or what not in ("compatibility", "delete"):
         raise HttpError(HTTPStatus.NOT_FOUND, "nothing can be changed here")
     name = quote(subject, safe="")

@@ -549,3 +549,18 @@ def test_new_version_does_not_parse_the_older_ones(kind: str) -> None:
     assert register(39) == 40
     assert len(parsed_schemas._entries) <= 3
     assert [register(number) for number in range(39)] == ids
+
+
+def test_find_answers_like_a_registration_but_never_writes() -> None:
+    registry, body = Registry(), {"schema": '"int"'}
+    registry("PUT", "/config", {"compatibility": "NONE"})
+    registered = registry("POST", "/subjects/a/versions", body)
+    for subject, schema in (("a", "long"), (":.other:b", "int"), ("deleted", "int")):
+        registry.register(subject, schema)
+    registry("DELETE", "/subjects/deleted")
+    count = len(registry.log)
+
+    assert registry("FIND", "/subjects/a/versions", body) == registered
+    for subject, more in (("a", {"version": -1}), ("a", {"schema": '"null"'}), ("b", {}), ("deleted", {})):
+        assert registry.refusal("FIND", f"/subjects/{subject}/versions", body | more) == (404, 40403)
+    assert len(registry.log) == count

@@ -16,7 +16,12 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.schema_registry.error import SchemaRegistryError
+from confluent_kafka.schema_registry.json_schema import JSONSerializer
+from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
+from confluent_kafka.serialization import MessageField, SerializationContext
+from google.protobuf.duration_pb2 import Duration
 from support.processes.broker_process import BrokerProcess
 from support.processes.ports import free_ports
 from support.processes.secure_broker import ALICE, PASSWORD, SecureBroker
@@ -90,6 +95,22 @@ def test_users_may_read_and_change_what_acls_allow(url: str) -> None:
     as_reader = ["--schema-registry", url.replace("//", f"//reader:{PASSWORDS['reader']}@")]
     assert run(["schemas", "describe", "a", *as_reader]) == 0
     assert run(["schemas", "delete", "a", *as_reader]) == run(["schemas", "list", "--schema-registry", url]) == 1
+
+
+def test_default_serializer_needs_only_read_for_a_registered_schema(url: str) -> None:
+    def serialize(kind: str, user: str, topic: str) -> bytes:
+        registry, context = client(url, user), SerializationContext(topic, MessageField.VALUE)
+        if kind == "PROTOBUF":
+            return ProtobufSerializer(Duration, registry)(Duration(seconds=7), context)
+        if kind == "JSON":
+            return JSONSerializer('{"title": "Count", "type": "integer"}', registry)(7, context)
+        return AvroSerializer(registry, '{"type": "record", "name": "R", "fields": []}')({}, context)
+
+    for kind in ("AVRO", "JSON", "PROTOBUF"):
+        assert serialize(kind, "admin", kind) == serialize(kind, "reader", kind)
+        with pytest.raises(SchemaRegistryError, match=r"does not have this schema.*no WRITE permission"):
+            serialize(kind, "reader", "payments")
+    assert client(url, "reader").get_subjects() == ["AVRO-value", "JSON-value", "PROTOBUF-value"]
 
 
 def test_command_asks_for_a_login_only_if_it_has_none(url: str, capfd: pytest.CaptureFixture[str]) -> None:
