@@ -16,7 +16,8 @@ from millstream.broker.client.errors import ClientError
 CONTROL_SOCKET = "control"
 # The longest path of a socket on macOS. Linux allows four bytes more.
 SOCKET_PATH_BYTES_MAX = 103
-CONTROL_TIMEOUT_S = 90.0
+# A reset can start nodes, repeat its steps, and wait twice for consumers.
+CONTROL_TIMEOUT_S = 300.0
 
 
 class NotRunning(ClientError):

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from millstream.broker.extensions.after_restore import GroupRewind
     from millstream.broker.extensions.console.console import Console
     from millstream.broker.extensions.faults.control import FaultControl, ResetStep
+    from millstream.broker.extensions.faults.members import OpenMembers
     from millstream.broker.extensions.faults.rules import ResetOptions
     from millstream.broker.extensions.mirrors.mirrors import Mirrors
     from millstream.broker.extensions.schemas.http_port import RegistryPort
@@ -236,13 +237,15 @@ class OptionalParts:
         if self._telemetry is not None:
             yield from self._telemetry.collector.findings(self._config.node_id)
 
-    async def _reset_step(self, services: Services, step: str, metadata_offset: int, options: ResetOptions) -> object:
+    async def _reset_step(
+        self, services: Services, step: str, metadata_offset: int, options: ResetOptions, members: OpenMembers
+    ) -> object:
         if self._reset is None:
             from millstream.broker.extensions.setup.node_reset import NodeReset
 
             assert self._dispatcher is not None
             self._reset = NodeReset(self._setup, services, self._dispatcher, self._registry)
-        return await self._reset.run(step, metadata_offset, options)
+        return await self._reset.run(step, metadata_offset, options, members)
 
     # --- the stop ----------------------------------------------------------------------------------------------
 

@@ -20,13 +20,13 @@ from support.network.canned_http import answer, serving
 
 from millstream.broker.blocking_http import FAILURES, REDIRECTS_MAX, HttpClient, ResponseTooLarge, reason_of
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.node_control import call_node
 from millstream.broker.client.registry import RegistryClient, RegistryRefused
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.network.http_client import exchange
 from millstream.broker.node.token_keys import DOCUMENT_BYTES_MAX, TokenKeySource
 from millstream.broker.security.login import LoginFailed
 from millstream.broker.security.oauth_client import TokenSource
-from millstream.broker.tools.cli.admin.node_control import call_node
 
 TIMEOUT_S = 30.0
 CLIENT = HttpClient(timeout_s=TIMEOUT_S)

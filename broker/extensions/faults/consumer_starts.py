@@ -1,8 +1,8 @@
 """Notes when the consumers of a test get partitions, and when they begin to read them. It changes no response.
 
 A member looks up where it begins only after its group is stable. With `auto.offset.reset=latest`, it never gets the
-records that were written in between. So `Cluster.wait_for_group` compares these times, which it collects from all
-nodes. The nodes of a test run on one machine, and have the same monotonic clock.
+records that were written in between. So `Cluster.wait_for_group` and a reset compare these times of all nodes
+(group_start.py). The nodes of a test run on one machine, and have the same monotonic clock.
 
 | what | is noted at |
 |---|---|
@@ -45,12 +45,19 @@ _Times: TypeAlias = dict[TopicPartition, float]
 
 @dataclass(slots=True)
 class _Member:
-    """`joined_s` is 0 unless the member is classic. `owned_s` has the time since which it owns a partition."""
+    """`joined_s` is 0 unless the member is classic. `owned_s` has the time since which it owns a partition.
+
+    `confirmed` are the partitions that a member of the consumer protocol has last reported as its own, if it has."""
 
     member_id: str
     joined_s: float
     owned_s: _Times
     awaits_offsets: bool = False
+    confirmed: set[TopicPartition] | None = None
+
+    def disputed(self) -> list[TopicPartition]:
+        """Java's client can take up an assignment after the next one has arrived, and then reads another's records."""
+        return [] if self.confirmed is None else list(self.confirmed ^ self.owned_s.keys())
 
 
 @dataclass(slots=True)
@@ -100,6 +107,9 @@ class ConsumerStarts:
                 for notes in every
                 for group, member in notes.members.items()
             ],
+            "disputed": [
+                (group, *key) for notes in every for group, member in notes.members.items() for key in member.disputed()
+            ],
             "starts": [(notes.client_id, _rows(notes.starts())) for notes in every if notes.started_s],
         }
 
@@ -132,7 +142,11 @@ class ConsumerStarts:
                 former = dict.fromkeys(_assigned(services, request.topic_partitions or ()), 0.0)
             now_s = monotonic_s()
             owned_s = {key: former.get(key, now_s) for key in _assigned(services, response.assignment.topic_partitions)}
-            members[request.group_id] = _Member(response.member_id or request.member_id, 0.0, owned_s)
+            confirmed = members[request.group_id].confirmed if request.group_id in members else None
+            member_id = response.member_id or request.member_id
+            members[request.group_id] = _Member(member_id, 0.0, owned_s, confirmed=confirmed)
+        if not response.error_code and request.topic_partitions is not None and request.group_id in members:
+            members[request.group_id].confirmed = set(_assigned(services, request.topic_partitions))
         return response
 
     async def _list_offsets(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:

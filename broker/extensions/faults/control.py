@@ -30,6 +30,7 @@ import msgspec
 from millstream.broker.extensions.faults.consumer_starts import ConsumerStarts
 from millstream.broker.extensions.faults.holding import ClientHold
 from millstream.broker.extensions.faults.injection import Faults
+from millstream.broker.extensions.faults.members import OpenMembers
 from millstream.broker.extensions.faults.rules import (
     RESET_FILE,
     RULES_DIRECTORY,
@@ -49,7 +50,7 @@ HOST = "127.0.0.1"
 
 Actions = Mapping[str, Callable[[], Awaitable[str | None]]]
 HealthCheck = Callable[[HttpRequest], Awaitable[HttpResponse | None]]
-ResetStep = Callable[[str, int, ResetOptions], Awaitable[object]]
+ResetStep = Callable[[str, int, ResetOptions, OpenMembers], Awaitable[object]]
 
 
 class FaultControl:
@@ -79,13 +80,14 @@ class FaultControl:
         self._address_path = os.path.join(directory, address_file(node_id))
         self._rules = FaultRules(os.path.join(directory, RULES_DIRECTORY))
         self._faults = Faults(self._rules, node_id)
+        self._members = OpenMembers(self._rules.exist)
         self._actions = actions
         self._pass_queue_time = pass_queue_time
         self._server = HttpServer(self._serve)
 
     def apis(self, apis: Mapping[int, Api]) -> Mapping[int, Api]:
         """`apis` with handlers that apply the fault rules."""
-        return self._hold.apis(self._faults.apis(self._starts.apis(apis)))
+        return self._hold.apis(self._members.apis(self._faults.apis(self._starts.apis(apis))))
 
     async def start(self, port: int) -> None:
         """Listen on `port`, or on any free one if it is 0."""
@@ -98,8 +100,12 @@ class FaultControl:
     def stop(self) -> None:
         """Close the connections of requests that wait because of a rule, and stop listening."""
         self._faults.stop()
-        self._hold.end()
+        self._release()
         self._server.stop()
+
+    def _release(self) -> None:
+        self._hold.end()
+        self._members.admit()
 
     async def _serve(self, request: HttpRequest) -> HttpResponse:
         return await self._check_health(request) or json_response(await self._answer(request))
@@ -136,7 +142,7 @@ class FaultControl:
             case "POST", "reset":
                 return await self._reset(rule_id)
             case "DELETE", "reset":
-                self._hold.end()
+                self._release()
             case "POST", _ if name in self._actions:
                 if problem := await self._actions[name]():
                     raise HttpError(HTTPStatus.CONFLICT, problem)
@@ -154,9 +160,9 @@ class FaultControl:
             raise HttpError(HTTPStatus.FORBIDDEN, "only the program that has started a node can reset it")
         if step == "hold":
             self._hold.begin()
-        answer = await self._reset_step(step, int(offset), options)
+        answer = await self._reset_step(step, int(offset), options, self._members)
         if step == "release":
-            self._hold.end()
+            self._release()
         return answer
 
     def _reset_options(self) -> ResetOptions | None:

@@ -28,7 +28,7 @@ from millstream.protocol import ApiKey, ErrorCode
 # A hold ends by itself when a request has waited for this long, because the test may have been interrupted.
 HOLD_S_MAX = 120.0
 
-_HEARTBEATS = (ApiKey.CONSUMER_GROUP_HEARTBEAT, ApiKey.SHARE_GROUP_HEARTBEAT, ApiKey.STREAMS_GROUP_HEARTBEAT)
+HEARTBEATS = (ApiKey.CONSUMER_GROUP_HEARTBEAT, ApiKey.SHARE_GROUP_HEARTBEAT, ApiKey.STREAMS_GROUP_HEARTBEAT)
 _OF_MEMBERS = (ApiKey.JOIN_GROUP, ApiKey.SYNC_GROUP, ApiKey.HEARTBEAT, ApiKey.OFFSET_COMMIT, ApiKey.LEAVE_GROUP)
 
 
@@ -72,32 +72,37 @@ class ClientHold:
         return self._serve_later(api, services, context, request)
 
     async def _serve_later(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
-        try:
-            async with asyncio.timeout(HOLD_S_MAX):
-                while not self._is_open.is_set():
-                    await self._is_open.wait()
-        except TimeoutError:
-            self.end()
+        await wait_until_open(self._is_open)
         return await serve_request(replace(api, handle=partial(self._serve, api)), services, context, request)
 
     def _serve(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
-        if self._resets and (api.key in _OF_MEMBERS or api.key in _HEARTBEATS):
+        if self._resets and (api.key in _OF_MEMBERS or api.key in HEARTBEATS):
             is_old = self._note_member(api, context.session, request) < self._resets
             if is_old and api.key is ApiKey.OFFSET_COMMIT and request.generation_id_or_member_epoch < 0:
                 return refusal(api, request, ErrorCode.UNKNOWN_MEMBER_ID, context.api_version)
-            if api.key in _HEARTBEATS and request.member_epoch > 0:
+            if api.key in HEARTBEATS and request.member_epoch > 0:
                 return _heartbeat(api, services, context, request)
         return api.handle(services, context, request)
 
     def _note_member(self, api: Api, session: Session, request: Any) -> int:
         """Returns the number of resets before the sender joined the group. For a non-member, all resets."""
         key = session.client_host, session.client_port, request.group_id
-        if api.key is ApiKey.LEAVE_GROUP or api.key in _HEARTBEATS:
+        if api.key is ApiKey.LEAVE_GROUP or api.key in HEARTBEATS:
             self._joined_after.pop(key, None)
         elif api.key is ApiKey.JOIN_GROUP or (request.member_id and key not in self._joined_after):
             self._joined_after[key] = self._resets if api.key is ApiKey.JOIN_GROUP else 0
             session.when_disconnected(key, lambda: self._joined_after.pop(key, None))
         return self._joined_after.get(key, self._resets)
+
+
+async def wait_until_open(is_open: asyncio.Event) -> None:
+    """Wait for the end of a hold, or end it after `HOLD_S_MAX`."""
+    try:
+        async with asyncio.timeout(HOLD_S_MAX):
+            while not is_open.is_set():
+                await is_open.wait()
+    except TimeoutError:
+        is_open.set()
 
 
 async def _heartbeat(api: Api, services: Any, context: RequestContext, request: Any) -> Any:

@@ -43,12 +43,15 @@ class ResetOptions(msgspec.Struct, frozen=True, kw_only=True):
     """What a reset keeps or restores.
 
     `setup_file` adds to the nodes' own set-up. It is the file that pytest has applied to a running cluster.
-    `passwords` are those of the users that were created with a secure cluster, for this SCRAM `mechanism`."""
+    `passwords` are those of the users that were created with a secure cluster, for this SCRAM `mechanism`.
+    `timeout_s` limits each wait for open consumers. `addresses` are those of all nodes' HTTP servers for tests."""
 
     keep_topics: bool = False
     setup_file: str | None = None
     passwords: dict[str, str] = msgspec.field(default_factory=dict)
     mechanism: str = ""
+    timeout_s: float = 30.0
+    addresses: list[str] = msgspec.field(default_factory=list)
 
 
 class InvalidRule(Exception):

@@ -1,16 +1,19 @@
 """A node's part of a reset, which returns the cluster of a test to its set-up.
 
 Nodes do the work, because no ACL or quota of the last test applies to their own clients. The test calls these steps in
-order, while faults/holding.py keeps its clients waiting:
+order. From `hold` to `release`, faults/holding.py keeps its clients waiting:
 
 | step | on | what it does |
 |---|---|---|
-| `hold` | each node | checks that a reset is possible, and reads the set-up |
+| `dismiss` | each node | checks that a reset is possible, reads the set-up, and dismisses members (faults/members.py) |
+| `members` | each node, if there are any | names the members that have not asked to join again |
+| `hold` | each node | gives up on those members |
 | `settings` | one node | restores users, ACLs, quotas and dynamic settings, which could block the later steps |
 | `coordinators` | each node | resets its transactions, groups, schemas and queue time, and notes the leader epochs |
 | `records` | each node | if topics are kept: closes its share partitions, and empties the partitions that it leads |
 | `topics` | the same one node | deletes all topics or refills the kept ones, and applies the set-up |
 | `release` | each node | only catches up |
+| `readers` | each node, if there are members | names the members that do not read again yet |
 
 A reset that keeps the topics also keeps the schemas. It deletes only the read-only copies of mirrors, in `settings`.
 
@@ -26,11 +29,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, Unreachable, check
+from millstream.broker.client.node_control import call_node
 from millstream.broker.client.registry import RegistryRefused
+from millstream.broker.extensions.faults.members import OpenMembers, has_absent_members, not_reading
 from millstream.broker.extensions.faults.rules import ResetOptions
 from millstream.broker.extensions.schemas.resetting import decide_reset
 from millstream.broker.extensions.setup import Setup, SetupError, emptying, read_setup, removing
@@ -44,12 +49,14 @@ from millstream.broker.handler_support import Services
 from millstream.broker.metadata import SCHEMAS, MetadataImage, is_internal
 from millstream.broker.network import Dispatcher
 from millstream.protocol import ErrorCode, KafkaError
-from millstream.protocol.messages.groups import ListGroupsRequest
+from millstream.protocol.messages.groups import ListedGroup, ListGroupsRequest
 
 if TYPE_CHECKING:
     from millstream.broker.extensions.schemas.registry import SchemaRegistry
 
 logger = logging.getLogger(__name__)
+
+T = TypeVar("T")
 
 # How long a step waits for a state of the metadata.
 WAIT_S_MAX = 20.0
@@ -77,11 +84,17 @@ class NodeReset:
         # The result of `_coordinator_epochs` after the step `settings`.
         self._epochs: Mapping[str, list[int]] = {}
 
-    async def run(self, step: str, metadata_offset: int, options: ResetOptions) -> dict[str, object]:
-        """Returns the `metadata_offset` for the next step, or a `problem` and whether it `may_pass`."""
+    async def run(
+        self, step: str, metadata_offset: int, options: ResetOptions, members: OpenMembers
+    ) -> dict[str, object]:
+        """Returns the `metadata_offset` for the next step, or a `problem` and whether it `may_pass`.
+
+        The steps about members add what `_await_members` returns."""
         try:
             await self._wait_until(lambda image: image.metadata_offset >= metadata_offset, "its metadata is behind")
-            await self._run(step, options)
+            if step in ("dismiss", "members", "readers"):
+                return {"metadata_offset": metadata_offset, **await self._await_members(step, options, members)}
+            await self._run(step, options, members)
         except (_Disturbed, ClientError, KafkaError, SetupError) as error:
             return {"problem": f"node {self._services.node_id}: {error}", "may_pass": _may_pass(error)}
         return {"metadata_offset": self._image.metadata_offset}
@@ -90,12 +103,28 @@ class NodeReset:
         self._connections.close()
         self._thread.shutdown(wait=False)
 
-    async def _run(self, step: str, options: ResetOptions) -> None:
+    async def _await_members(self, step: str, options: ResetOptions, members: OpenMembers) -> dict[str, object]:
+        """Returns the reason for each `awaited` member, and whether the node `has_absent` members in its groups."""
+        if step == "readers":
+            awaited = members.awaited
+            reports = partial(_consumer_reports, options.addresses)
+            return {"awaited": await self._with_client(lambda client: not_reading(client, awaited, reports))}
+        if step == "dismiss":
+            if not (options.keep_topics or self._services.config.delete_topic_enable):
+                raise ClientError("a reset deletes all topics, so remove the setting delete.topic.enable=false")
+            self._setup = _with_options(self._start_setup, options)
+            members.dismiss()
+            await self._wait_until(_has_coordinators, "a coordinator has no leader")
+        used = [each.group_id for each in await self._groups() if each.group_state != "Empty"]
+        known = members.known
+        has_absent = bool(used) and await self._with_client(lambda client: has_absent_members(client, used, known))
+        awaited = [each for each in members.awaited if step == "dismiss" or not each.is_joining]
+        return {"awaited": dict.fromkeys(map(str, awaited), "has not joined again"), "has_absent": has_absent}
+
+    async def _run(self, step: str, options: ResetOptions, members: OpenMembers) -> None:
         match step:
             case "hold":
-                if not (options.keep_topics or self._services.config.delete_topic_enable):
-                    raise ClientError("a reset deletes all topics, so remove the setting delete.topic.enable=false")
-                self._setup = _with_options(self._start_setup, options)
+                members.give_up()
             case "settings":
                 await self._wait_until(_has_all_brokers, "a broker has not joined the cluster again")
                 await self._with_client(self._reset_settings)
@@ -131,11 +160,14 @@ class NodeReset:
         removing.remove_access(client, self._image, self._setup)
         removing.remove_settings(client, self._image, self._setup)
 
+    async def _groups(self) -> list[ListedGroup]:
+        listed = await self._services.groups.administration.list_groups(ListGroupsRequest())
+        check(listed.error_code, None, about="cannot list the groups")
+        return listed.groups
+
     async def _delete_groups(self) -> None:
         groups = self._services.groups.administration
-        listed = await groups.list_groups(ListGroupsRequest())
-        check(listed.error_code, None, about="cannot list the groups")
-        names = [each.group_id for each in listed.groups]
+        names = [each.group_id for each in await self._groups()]
         for name in names:
             await groups.remove_all_members(name)
         for result in await groups.delete_groups(names):
@@ -184,14 +216,14 @@ class NodeReset:
     def _image(self) -> MetadataImage:
         return self._services.metadata.image
 
-    async def _with_client(self, work: Callable[[Client], None]) -> None:
+    async def _with_client(self, work: Callable[[Client], T]) -> T:
         address = self._image.brokers[self._services.node_id].endpoints[self._connections.name]
 
-        def run() -> None:
+        def run() -> T:
             with closing(OwnClient(self._connections, address, self._services)) as client:
-                work(client)
+                return work(client)
 
-        await asyncio.wrap_future(self._thread.submit(run))
+        return await asyncio.wrap_future(self._thread.submit(run))
 
     async def _wait_until(self, is_reached: Callable[[MetadataImage], bool], otherwise: str) -> None:
         try:
@@ -210,6 +242,10 @@ def _with_options(setup: Setup, options: ResetOptions) -> Setup:
     return Setup(users=users) | setup | (read_setup(options.setup_file) if options.setup_file else Setup())
 
 
+def _consumer_reports(addresses: list[str]) -> list[Any]:
+    return [call_node(address, "GET", "/consumers") for address in addresses]
+
+
 def _may_pass(error: Exception) -> bool:
     if isinstance(error, RegistryRefused):
         return error.is_failure
@@ -226,6 +262,11 @@ def _has_all_brokers(image: MetadataImage) -> bool:
 def _is_in_sync(image: MetadataImage) -> bool:
     partitions = (each for topic in image.topics_by_name.values() for each in topic.partitions)
     return _has_all_brokers(image) and all(each.leader >= 0 and {*each.isr} == {*each.replicas} for each in partitions)
+
+
+def _has_coordinators(image: MetadataImage) -> bool:
+    internal = (topic for topic in image.topics_by_name.values() if is_internal(topic.name))
+    return all(each.leader >= 0 for topic in internal for each in topic.partitions)
 
 
 def _has_coordinator(topic: str) -> bool:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from millstream.broker.tools.cli.settings_for_tests import CONTROL_DIRECTORY, SETTINGS_FOR_OLD_DATA, settings_for_tests
 from millstream.broker.tools.testing.arguments import setting_texts, warn
-from millstream.broker.tools.testing.cluster_client import ClusterClient
+from millstream.broker.tools.testing.cluster_client import WAIT_TIMEOUT_S, ClusterClient
 from millstream.broker.tools.testing.faults import Conditions, Fault, add_fault, clear_faults
 from millstream.broker.tools.testing.host_process import ClusterError, HostProcess
 
@@ -123,10 +123,11 @@ class Cluster(ClusterClient):
         with self._lock:
             self._command("resume", nodes or self.nodes)
 
-    def reset(self, *, keep_topics: bool = False) -> None:
+    def reset(self, *, keep_topics: bool = False, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Return the cluster to its set-up file, or make it empty if it has none: `cluster.reset()`.
 
         All nodes run afterwards, at the same addresses. Clients may stay open, and schema ids keep their meaning.
+        The reset waits until the open members of groups read again, and names those that do not after `timeout_s`.
 
         With `keep_topics`, the schemas stay, and so do the topics with their partitions and settings. The topics are
         emptied and get the seed data again. Their offsets continue."""
@@ -141,15 +142,19 @@ class Cluster(ClusterClient):
                 f"a reset would delete the data that {self._found_data[0]} had before this cluster used it: start the "
                 "cluster in an empty directory"
             )
-        options = ResetOptions(
-            keep_topics=bool(keep_topics), passwords=self._passwords, mechanism=self._login.get("sasl.mechanism", "")
-        )
         with self._lock:
             self.clear_faults()
             self.resume()
             self.start()
+            options = ResetOptions(
+                keep_topics=bool(keep_topics),
+                passwords=self._passwords,
+                mechanism=self._login.get("sasl.mechanism", ""),
+                timeout_s=timeout_s,
+                addresses=self._control_addresses(),
+            )
             try:
-                reset_nodes(self._control_directory, self._control_addresses(), options)
+                reset_nodes(self._control_directory, options)
             except ClientError as error:
                 raise ClusterError(str(error)) from None
 
@@ -207,7 +212,7 @@ class Cluster(ClusterClient):
 
     def _tell_nodes(self, path: str) -> None:
         from millstream.broker.client.errors import ClientError
-        from millstream.broker.tools.cli.admin.node_control import call_node
+        from millstream.broker.client.node_control import call_node
 
         for address in self._control_addresses():
             try:
@@ -217,7 +222,7 @@ class Cluster(ClusterClient):
 
     def _consumer_reports(self) -> list[Any]:
         from millstream.broker.client.errors import ClientError
-        from millstream.broker.tools.cli.admin.node_control import call_node
+        from millstream.broker.client.node_control import call_node
 
         reports = []
         for address in self._control_addresses():

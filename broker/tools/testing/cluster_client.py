@@ -23,6 +23,7 @@ from millstream.broker.tools.testing.host_process import ClusterError
 if TYPE_CHECKING:
     from millstream.broker.client.client import Client
     from millstream.broker.client.registry import RegistryClient
+    from millstream.broker.extensions.faults.group_start import Reports
     from millstream.broker.security.client import ClientSecurity
     from millstream.broker.tools.testing.stored_record import StoredRecord
     from millstream.protocol.messages.metadata import MetadataResponsePartition
@@ -59,7 +60,7 @@ class ClusterClient:
         with self._lock:
             self._disconnect()
 
-    def reset(self, *, keep_topics: bool = False) -> None:
+    def reset(self, *, keep_topics: bool = False, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Raises ClusterError: only nodes that were started for these tests may lose their data."""
         raise ClusterError(
             f"the cluster at {self.bootstrap} is not reset, because these tests have not started it: run pytest "
@@ -236,13 +237,11 @@ class ClusterClient:
 
         It must have exactly `members` members. They must have begun to read all partitions of their topics, so that
         they get the next record."""
-        from millstream.broker.tools.testing.group_start import why_not_reading
-
         problem = ""
 
         def is_reading() -> bool:
             nonlocal problem
-            problem = self._ask(lambda client: why_not_reading(client, group, members, self._consumer_reports))
+            problem = self._ask(lambda client: _why_not_reading(client, group, members, self._consumer_reports))
             return not problem
 
         what = f"group {group} has {count_text(members, 'member')}"
@@ -344,6 +343,24 @@ class ClusterClient:
                 raise ClusterError(f"waited {timeout_s:g} s until {what}{now}{self._explanation()}")
             time.sleep(pause_s)
             pause_s = min(2 * pause_s, POLL_S_MAX)
+
+
+def _why_not_reading(client: Client, name: str, members: int, reports: Reports) -> str:
+    """Empty if the group has so many members, and they will get every record that is written now."""
+    from millstream.broker.client.groups import find_group
+    from millstream.broker.extensions.faults.group_start import NOT_POLLING, why_not_started
+    from millstream.broker.tools.testing.topic_records import missing_topic
+
+    if (group := find_group(client, name)) is None:
+        return "it does not exist" if members else ""
+    if len(group.members) != members or group.state != ("Stable" if members else "Empty"):
+        return f"its state is {group.state}, with {count_text(len(group.members), 'member')}"
+    if not members:
+        return ""
+    if missing := group.subscribed - {each.name for each in client.topics(None)}:
+        return f"it subscribes to a topic that you must create first: {missing_topic(client, min(missing))}"
+    advice = "Let it poll during wait_for_group, or omit this wait and give it auto.offset.reset=earliest"
+    return why_not_started(client, group, reports).replace(NOT_POLLING, f"{NOT_POLLING}. {advice}")
 
 
 def _all_report(client: Client, nodes: Collection[int], topic: str, holds: PartitionCondition) -> bool:

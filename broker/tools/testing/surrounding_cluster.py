@@ -18,6 +18,7 @@ from millstream.broker.client.control_socket import send_command
 from millstream.broker.client.errors import ClientError
 from millstream.broker.tools.testing.arguments import setting_texts
 from millstream.broker.tools.testing.cluster import Cluster
+from millstream.broker.tools.testing.cluster_client import WAIT_TIMEOUT_S
 from millstream.broker.tools.testing.host_process import ClusterError
 
 
@@ -58,7 +59,7 @@ class SurroundingCluster(Cluster):
         finally:
             _ask_cluster(self.directory, command="release", pid=os.getpid())
 
-    def reset(self, *, keep_topics: bool = False) -> None:
+    def reset(self, *, keep_topics: bool = False, timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Like `Cluster.reset`. Raises ClusterError if other processes of pytest use the cluster."""
         if self.worker_count > 1:
             raise ClusterError(
@@ -67,7 +68,7 @@ class SurroundingCluster(Cluster):
             )
         with self._lock:
             self._disconnect()
-            options = {"keep_topics": bool(keep_topics), "setup_file": self.setup_file}
+            options = {"keep_topics": bool(keep_topics), "setup_file": self.setup_file, "timeout_s": timeout_s}
             _ask_cluster(self.directory, command="reset", pid=os.getpid(), **options)
 
     @property

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from millstream.broker.tools.cli.admin.node_control import call_node
+from millstream.broker.client.node_control import call_node
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import say, show_result, show_rows
 

@@ -3,7 +3,7 @@
     {"command": "start", "nodes": [1, 2, 3]}              also stop, kill, pause and resume
     {"command": "configure", "settings": {}, "pid": 7}    restarts the serving nodes, if they have other settings
     {"command": "release", "pid": 7}                      undoes `configure`, unless other processes still need it
-    {"command": "reset", "keep_topics": false}            pytest adds its `setup_file` and its `pid`
+    {"command": "reset", "keep_topics": false}            pytest adds `setup_file`, `timeout_s` and its `pid`
     {"command": "describe"}                               changes nothing
 
 The answer describes the cluster, or has `error` with the reason.
@@ -93,8 +93,9 @@ class ClusterRequests:
         control = self._cluster.directory / CONTROL_DIRECTORY
         FaultRules(control / RULES_DIRECTORY).clear()
         self._cluster.run_all()
-        options = ResetOptions(keep_topics=request.get("keep_topics", False), setup_file=request.get("setup_file"))
-        reset_nodes(control, [(control / address_file(each)).read_text() for each in self._cluster.node_ids], options)
+        chosen = {key: request[key] for key in ("keep_topics", "setup_file", "timeout_s") if key in request}
+        addresses = [(control / address_file(each)).read_text() for each in self._cluster.node_ids]
+        reset_nodes(control, ResetOptions(addresses=addresses, **chosen))
 
     def _configure(self, settings: Mapping[str, str]) -> None:
         self._cluster.change_settings({**settings_for_tests(self._cluster.directory), **settings, **self._fixed})

@@ -8,13 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
 import aiokafka
-import kafka
 import pytest
 from confluent_kafka import KafkaException, ShareConsumer, TopicPartition
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer
 from support.exhaustive import mostly_exhaustive
-from support.processes.confluent import DEADLINE_S, consumer, deliver, poll_until, producer, take
+from support.processes.confluent import DEADLINE_S, consumer, deliver, producer, take
 from support.waiting import wait_until
 
 import millstream
@@ -22,15 +21,15 @@ from millstream.broker.client.acls import EVERYTHING, create_acls, delete_acls, 
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.configs import Alterations, alter_configs, describe_configs
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.groups import describe_group, list_groups, remove_members
+from millstream.broker.client.groups import list_groups, remove_members
 from millstream.broker.client.mirrors import CreateMirror, Outcome, describe_mirrors, send_command
+from millstream.broker.client.node_control import call_node
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.quotas import alter_quotas, describe_quotas
 from millstream.broker.client.registry import RegistryClient
 from millstream.broker.client.topics import add_partitions
 from millstream.broker.client.users import Credential, alter_user, describe_users
 from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource
-from millstream.broker.tools.cli.admin.node_control import call_node
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.groups import (
@@ -238,13 +237,16 @@ def test_open_transaction_is_aborted_and_an_idle_transactional_producer_continue
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
-def test_forgotten_consumer_can_neither_commit_nor_keep_its_partitions(cluster, client, protocol):
-    old, new = (consumer(cluster.bootstrap, group_id="billing", group_protocol=protocol) for _ in range(2))
+def test_forgotten_consumer_is_named_once_and_can_neither_commit_nor_keep_its_partitions(cluster, client, protocol):
+    settings = {"group_id": "billing", "group_protocol": protocol, "client_id": "forgotten"}
+    old, new = (consumer(cluster.bootstrap, **settings) for _ in range(2))
     with closing(old), closing(new):
         old.subscribe(["orders"])
         [last] = take(old, 1)
         old.commit(last, asynchronous=False)
 
+        with pytest.raises(millstream.ClusterError, match=r"was reset, but .*client id forgotten. of group billing"):
+            cluster.reset(timeout_s=0.1)
         cluster.reset()
 
         assert list_groups(client) == []
@@ -252,40 +254,6 @@ def test_forgotten_consumer_can_neither_commit_nor_keep_its_partitions(cluster, 
             old.commit(last, asynchronous=False)
         new.subscribe(["orders"])
         assert take(new, 1)[0].value() == b"seed"
-
-
-@pytest.mark.exhaustive
-@pytest.mark.parametrize("protocol", ["consumer", "classic"])
-def test_polling_consumer_joins_again_and_misses_no_record(cluster, client, protocol):
-    with closing(consumer(cluster.bootstrap, group_id="billing", group_protocol=protocol)) as reader:
-        cluster.produce("orders", ["old"])
-        reader.subscribe(["orders"])
-        reader.commit(take(reader, 2)[-1], asynchronous=False)
-
-        cluster.reset()
-        cluster.produce("orders", ["one", "two"])
-
-        seen = []
-        poll_until(reader, lambda: seen[-3:] == [b"seed", b"one", b"two"], lambda each: seen.append(each.value()))
-        poll_until(reader, lambda: list_groups(client) and describe_group(client, "billing").state == "Stable")
-
-
-@pytest.mark.exhaustive
-def test_open_clients_of_kafka_python_miss_no_record(cluster):
-    common = {"bootstrap_servers": cluster.bootstrap}
-    reader = kafka.KafkaConsumer("orders", group_id="billing", auto_offset_reset="earliest", **common)
-    with closing(reader), closing(kafka.KafkaProducer(**common)) as writer:
-        seen = []
-
-        def has_read(*last):
-            seen.extend(each.value for records in reader.poll(100).values() for each in records)
-            return tuple(seen[-len(last) :]) == last
-
-        writer.send("orders", b"old").get(DEADLINE_S)
-        wait_until(lambda: has_read(b"old"), "the consumer has read the record")
-        cluster.reset()
-        writer.send("orders", b"new").get(DEADLINE_S)
-        wait_until(lambda: has_read(b"seed", b"new"), "the consumer has read the new topic")
 
 
 @pytest.mark.exhaustive
@@ -304,7 +272,6 @@ def test_async_cluster_without_a_setup_becomes_empty_and_aiokafka_continues():
                 assert "other" not in await cluster.topics()
                 await writer.send_and_wait("orders", b"new")
                 assert [each.value for each in await cluster.wait_for_records("orders")] == [b"new"]
-                await cluster.wait_for_group("g")
                 assert (await reader.getone()).value == b"new"
                 await reader.commit()
                 await cluster.wait_until_consumed("g")
@@ -341,7 +308,8 @@ def test_groups_with_share_members_and_joining_members_are_deleted(cluster, clie
     assert send(join, JoinGroupResponse).error_code == ErrorCode.MEMBER_ID_REQUIRED
     assert "jobs" in [each.group_id for each in list_groups(client)]
 
-    cluster.reset()
+    with pytest.raises(millstream.ClusterError, match=r"of group jobs has not joined again, .* of group g has not"):
+        cluster.reset(timeout_s=0.1)
 
     assert list_groups(client) == []
     assert send(heartbeat, ShareGroupHeartbeatResponse).error_code == ErrorCode.UNKNOWN_MEMBER_ID

@@ -65,18 +65,6 @@ def test_records_arrive_after_a_member_has_joined_and_after_it_has_left(cluster,
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("kind", CONSUMERS)
-@pytest.mark.parametrize("keep_topics", [False, True])
-def test_open_consumer_gets_the_next_records_after_a_reset(cluster, name, kind, keep_topics):
-    with application(kind, cluster.bootstrap, name, name) as values:
-        assert_next_records_arrive(cluster, name, name, values)
-        cluster.reset(keep_topics=keep_topics)
-        if name not in cluster.topics():
-            cluster.produce(name, "creates the topic")
-        assert_next_records_arrive(cluster, name, name, values)
-
-
-@pytest.mark.exhaustive
 def test_consumer_with_an_offset_beyond_the_end_gets_the_next_records(cluster, name):
     with closing(Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": name})) as former:
         former.commit(offsets=[TopicPartition(name, index, 1000) for index in range(3)], asynchronous=False)

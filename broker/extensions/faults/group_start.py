@@ -2,7 +2,7 @@
 
 A request for records does not name its group, and many clients have the same default client id. So each member that
 has a partition, in any group, needs a start of its own: on a connection with its client id, after it got the partition.
-The nodes report these times (extensions/faults/consumer_starts.py).
+The nodes report these times (consumer_starts.py).
 """
 
 from __future__ import annotations
@@ -16,43 +16,35 @@ from millstream.broker.client.groups import GroupDescription, find_group
 from millstream.broker.client.offsets import committed_offsets
 from millstream.broker.client.share_groups import share_offsets
 from millstream.broker.metadata.topic_names import name_some
-from millstream.broker.text import count_text
-from millstream.broker.tools.testing.topic_records import missing_topic
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.groups import CONSUMER_PROTOCOL, SHARE_PROTOCOL
 
+NOT_POLLING = "A member may be paused, or may not poll"
+
+# Returns the nodes' answers to GET /consumers, or None if the nodes cannot be asked.
+Reports: TypeAlias = Callable[[], Sequence[Mapping[str, Any]] | None]
 # A client id and a partition.
 _Reader: TypeAlias = tuple[str, TopicPartition]
 
 
-def why_not_reading(
-    client: Client, name: str, members: int, reports: Callable[[], Sequence[Mapping[str, Any]] | None]
-) -> str:
-    """Empty if the group has so many members, and they will get every record that is written now.
+def why_not_started(client: Client, group: GroupDescription, reports: Reports) -> str:
+    """Empty if the members will get every record that is written now to an existing topic.
 
-    `reports` returns the nodes' answers to GET /consumers. Without them, only share groups show their starts."""
-    if (group := find_group(client, name)) is None:
-        return "it does not exist" if members else ""
-    if len(group.members) != members or group.state != ("Stable" if members else "Empty"):
-        return f"its state is {group.state}, with {count_text(len(group.members), 'member')}"
-    if not members:
-        return ""
+    Without `reports`, only share groups show their starts."""
+    if group.state != "Stable":
+        return f"its state is {group.state}"
     assigned = {key for member in group.members for key in member.assignment}
     existing = {(it.name or "", each.partition_index) for it in client.topics(None) for each in it.partitions}
-    if missing := group.subscribed - {topic for topic, _ in existing}:
-        return f"it subscribes to a topic that you must create first: {missing_topic(client, min(missing))}"
     if unassigned := {key for key in existing - assigned if key[0] in group.subscribed}:
         return f"no member has {_names(unassigned)}"
     not_started: set[TopicPartition] = set()
     if group.protocol_type == SHARE_PROTOCOL:
-        not_started = assigned - {key for key, each in share_offsets(client, name).items() if each.start is not None}
+        offsets = share_offsets(client, group.group)
+        not_started = assigned - {key for key, each in offsets.items() if each.start is not None}
     elif group.protocol_type == CONSUMER_PROTOCOL and (reported := reports()) is not None:
         not_started = _not_started(client, group, reported)
     if not_started := not_started & existing:
-        return (
-            f"it has not begun to read {_names(not_started)}. A member may be paused, or may not poll. Let it poll "
-            "during wait_for_group, or omit this wait and give it auto.offset.reset=earliest"
-        )
+        return f"it has not begun to read {_names(not_started)}. {NOT_POLLING}"
     return ""
 
 
@@ -72,7 +64,9 @@ def _not_started(client: Client, group: GroupDescription, reports: Sequence[Mapp
         if (other := find_group(client, name)) is not None:
             for reader, time_s in _assignment_times(client, other, members).items():
                 assignments.get(reader, []).append(time_s)
-    return {reader[1] for reader, times in assignments.items() if not _has_later_one_each(times, starts[reader])}
+    late = {reader[1] for reader, times in assignments.items() if not _has_later_one_each(times, starts[reader])}
+    disputed = (each for report in reports for each in report["disputed"])
+    return late | {(topic, index) for name, topic, index in disputed if name == group.group}
 
 
 def _assignment_times(
