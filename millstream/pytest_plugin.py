@@ -66,7 +66,7 @@ OWN_SETTING = re.compile(r".*\.port|(advertised\.)?listeners|log\.dirs?|(node|br
 # The environment at the start of pytest. Tests may change it before a fixture starts.
 _environment = pytest.StashKey[Mapping[str, str]]()
 _failed = pytest.StashKey[bool]()
-# The `client_settings` of the shared node, if the plugin has started it.
+# The `client_settings` of the shared node.
 _client_settings = pytest.StashKey[Mapping[str, str]]()
 # Only exists if the shared node has started, and tests reset it.
 _fixture_topics: pytest.StashKey[FixtureTopics] = pytest.StashKey()
@@ -225,9 +225,10 @@ def millstream(
         if millstream_port and not bootstrap.partition(",")[0].endswith(f":{millstream_port}"):
             # The application would reach whichever cluster has that port.
             raise ClusterError(_cannot_apply("millstream_port", bootstrap))
-        if millstream_secure:
-            raise ClusterError(_cannot_apply("millstream_secure", bootstrap))
         with _running_cluster(request.config, bootstrap, millstream_settings, millstream_setup) as client:
+            if millstream_secure and "security.protocol" not in client.client_settings:
+                raise ClusterError(_cannot_apply("millstream_secure", bootstrap))
+            request.config.stash[_client_settings] = client.client_settings
             if millstream_backup is not None:
                 if isinstance(client, Cluster):
                     raise ClusterError(_cannot_apply("millstream_backup", bootstrap))
@@ -235,7 +236,7 @@ def millstream(
             if millstream_setup is not None:
                 from millstream.broker.tools.testing.running_setup import apply_to_running
 
-                apply_to_running(millstream_setup, client.bootstrap, client.schema_registry)
+                apply_to_running(millstream_setup, client)
             with pytest.MonkeyPatch.context() as patch:
                 set_environment(patch, client)
                 yield client

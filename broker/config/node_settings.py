@@ -213,6 +213,9 @@ class NodeSettings:
         "For tests only: the directory with the faults, which the nodes of a cluster can share. If not set, it is "
         "test-control in the data directory.",
     )
+    test_replicas_max: int | None = integer(
+        None, "For tests only: a topic of the set-up file gets at most this many replicas.", minimum=1
+    )
 
 
 @dataclass(frozen=True, kw_only=True)

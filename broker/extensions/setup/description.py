@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.quotas import Entity
@@ -132,6 +132,14 @@ class Setup:
     users: Mapping[str, User] = field(default_factory=dict)
     acls: Mapping[Acl, Place] = field(default_factory=dict)
     quotas: Mapping[Entity, Quota] = field(default_factory=dict)
+
+    def with_replicas_max(self, limit: int | None) -> Setup:
+        """This set-up with at most `limit` replicas of each topic. None is no limit."""
+        topics = dict(self.topics)
+        for name, topic in self.topics.items():
+            if limit is not None and topic.replicas and topic.replicas.number > limit:
+                topics[name] = replace(topic, replicas=replace(topic.replicas, number=limit))
+        return replace(self, topics=topics)
 
     def __or__(self, other: Setup) -> Setup:
         """Both set-ups. If both describe a topic or something else, `other` decides about it."""

@@ -45,7 +45,9 @@ def checked_setup(config: BrokerConfig, *, metadata: MetadataImage | None, broke
 
     `metadata` is the cluster's metadata, or None if this node does not have them yet. Checks that depend on dynamic
     broker settings are then skipped. `brokers_max` is None if any number of brokers can join."""
-    of_file = read_setup(config.setup_file) if config.setup_file else Setup()
+    of_file = (
+        read_setup(config.setup_file).with_replicas_max(config.test_replicas_max) if config.setup_file else Setup()
+    )
     of_variable = _with_possible_replicas(topics_from_variable(config.create_topics), brokers_max)
     setup = of_variable | of_file
     in_force = None
@@ -78,12 +80,11 @@ def _with_possible_replicas(setup: Setup, brokers_max: int | None) -> Setup:
     """Lower each topic's replication factor to `brokers_max`, with a warning.
 
     Compose files with KAFKA_CREATE_TOPICS often come from larger clusters, and should also work with a single node."""
-    topics = dict(setup.topics)
-    for name, topic in setup.topics.items():
-        if brokers_max is not None and topic.replicas and topic.replicas.number > brokers_max:
-            logger.warning("%s: the topic gets %s", topic.place, count_text(brokers_max, "replica"))
-            topics[name] = replace(topic, replicas=replace(topic.replicas, number=brokers_max))
-    return replace(setup, topics=topics)
+    possible = setup.with_replicas_max(brokers_max)
+    for name, topic in possible.topics.items():
+        if topic.replicas and topic != setup.topics[name]:
+            logger.warning("%s: the topic gets %s", topic.place, count_text(topic.replicas.number, "replica"))
+    return possible
 
 
 def _check_features(setup: Setup, config: BrokerConfig) -> None:

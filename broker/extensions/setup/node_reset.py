@@ -112,7 +112,8 @@ class NodeReset:
         if step == "dismiss":
             if not (options.keep_topics or self._services.config.delete_topic_enable):
                 raise ClientError("a reset deletes all topics, so remove the setting delete.topic.enable=false")
-            self._setup = _with_options(self._start_setup, options)
+            replicas_max = self._services.config.test_replicas_max
+            self._setup = _with_options(self._start_setup, options).with_replicas_max(replicas_max)
             members.dismiss()
             await self._wait_until(_has_coordinators, "a coordinator has no leader")
         used = [each.group_id for each in await self._groups() if each.group_state != "Empty"]

@@ -10,13 +10,21 @@ if TYPE_CHECKING:
 # A subdirectory of a test cluster's directory. It holds the rules for injected faults, and for each node a file
 # `node-ID` with the address of its HTTP server for tests.
 CONTROL_DIRECTORY = "test-control"
+# Another subdirectory, if the cluster has logins. It holds the client settings of each user.
+USERS_DIRECTORY = "security/users"
 
 # A restored backup may be older than the retention of its topics and groups. Records then expire only when a test calls
-# `apply_retention`, and committed offsets never.
+# `apply_retention`, and committed offsets never. The backup has no login for the test, so ACLs turn on no authorizer.
 SETTINGS_FOR_OLD_DATA = {
+    "authorizer.class.name": "",
     "log.retention.check.interval.ms": str(366 * 24 * 3_600_000),
     "offsets.retention.minutes": str(2**31 - 1),
 }
+
+
+def user_file_name(user: str) -> str:
+    """The name of a user's files in `USERS_DIRECTORY`, without the extension."""
+    return user.replace("%", "%25").replace("/", "%2F")
 
 
 def settings_for_tests(directory: Path) -> dict[str, str]:

@@ -10,7 +10,7 @@ import os
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from millstream.broker.tools.cli.settings_for_tests import CONTROL_DIRECTORY
+from millstream.broker.tools.cli.settings_for_tests import CONTROL_DIRECTORY, USERS_DIRECTORY
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -19,20 +19,37 @@ if TYPE_CHECKING:
 TEST_CLUSTER_VARIABLE = "MILLSTREAM_TEST_CLUSTER"
 CONTROL_VARIABLE = "MILLSTREAM_CONTROL"
 REGISTRY_VARIABLE = "SCHEMA_REGISTRY_URL"
+USERS_VARIABLE = "MILLSTREAM_USERS"
+# USER:PASSWORD, with which commands log in to the registry of a secure cluster.
+LOGIN_VARIABLE = "MILLSTREAM_TEST_LOGIN"
 
 
 def environment_of_test(
-    outer: Mapping[str, str], *, bootstrap: str, registry: str, command_config: str | None, directory: Path | None
+    outer: Mapping[str, str],
+    *,
+    bootstrap: str,
+    registry: str,
+    command_config: str | None,
+    directory: Path | None,
+    login: str = "",
 ) -> dict[str, str]:
     """The environment `outer`, changed for a test's cluster.
 
     `registry` and `command_config` are empty if the cluster has none. `command_config` is None if only the user knows
-    the login. `directory` is that of the cluster, or None if its nodes were not started for tests."""
+    the login. `directory` is that of the cluster, or None if its nodes were not started for tests.
+    `login` is that for the registry, if it needs one."""
     # These change what commands do, or overrule the variables that tests set. So they stay unset if they are unset.
-    replaced = {"MILLSTREAM_BOOTSTRAP_SERVERS": bootstrap, "MILLSTREAM_SCHEMA_REGISTRY": registry}
+    replaced = {"MILLSTREAM_BOOTSTRAP_SERVERS": bootstrap, "MILLSTREAM_SCHEMA_REGISTRY": with_login(registry, login)}
     environment = {name: replaced.get(name, value) for name, value in outer.items()}
     environment["KAFKA_BOOTSTRAP_SERVERS"] = bootstrap
-    for name, value in ((REGISTRY_VARIABLE, registry), ("MILLSTREAM_COMMAND_CONFIG", command_config)):
+    users = str(directory / USERS_DIRECTORY) if directory and command_config else ""
+    optional = {
+        REGISTRY_VARIABLE: registry,
+        "MILLSTREAM_COMMAND_CONFIG": command_config,
+        USERS_VARIABLE: users,
+        LOGIN_VARIABLE: login,
+    }
+    for name, value in optional.items():
         if value:
             environment[name] = value
         elif value is not None:
@@ -43,6 +60,16 @@ def environment_of_test(
         environment[CONTROL_VARIABLE] = (directory / CONTROL_DIRECTORY / "node-1").read_text()
         environment["MILLSTREAM_CLUSTER"] = str(directory)
     return environment
+
+
+def registry_login(client_settings: Mapping[str, str]) -> str:
+    """USER:PASSWORD from librdkafka's settings. Empty if they have no login."""
+    return ":".join(client_settings[key] for key in ("sasl.username", "sasl.password") if key in client_settings)
+
+
+def with_login(registry: str, login: str) -> str:
+    """The URLs of `registry` with `login`, unless they have their own."""
+    return registry.replace("://", f"://{login}@") if login and "@" not in registry else registry
 
 
 def health_address_of_test() -> tuple[str, int] | None:

@@ -127,6 +127,7 @@ class AsyncCluster:
     compact = _awaited(Cluster.compact)
     pass_queue_time = _awaited(Cluster.pass_queue_time)
 
+    client_settings_of = _at_once(Cluster.client_settings_of)
     log_tail = _at_once(Cluster.log_tail)
     fail = _at_once(Cluster.fail)
     delay = _at_once(Cluster.delay)

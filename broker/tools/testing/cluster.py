@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import tempfile
 from collections.abc import Collection, Iterable, Mapping
@@ -11,7 +12,13 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, Unpack
 
-from millstream.broker.tools.cli.settings_for_tests import CONTROL_DIRECTORY, SETTINGS_FOR_OLD_DATA, settings_for_tests
+from millstream.broker.tools.cli.settings_for_tests import (
+    CONTROL_DIRECTORY,
+    SETTINGS_FOR_OLD_DATA,
+    USERS_DIRECTORY,
+    settings_for_tests,
+    user_file_name,
+)
 from millstream.broker.tools.testing.arguments import setting_texts, warn
 from millstream.broker.tools.testing.cluster_client import WAIT_TIMEOUT_S, ClusterClient
 from millstream.broker.tools.testing.faults import Conditions, Fault, add_fault, clear_faults
@@ -43,6 +50,7 @@ class Cluster(ClusterClient):
     node has a replica of every partition. The backup does not change.
 
     `setup` is a set-up file with topics, groups and more. A restart applies only what has changed in it.
+    Its schemas turn on the registry, and its ACLs the authorizer and `secure`.
 
     `port` is that of node 1, and the other nodes use the ports after it. By default, all get free ports.
 
@@ -68,6 +76,8 @@ class Cluster(ClusterClient):
         self.command_config: Path | None = None
         # The passwords of a secure cluster's own users, by name.
         self._passwords: dict[str, str] = {}
+        # The random passwords of the set-up file's users, by the name of their environment variable.
+        self._variables: dict[str, str] = {}
         self._settings = setting_texts(settings)
         if setup is not None:
             path = Path(setup).absolute()
@@ -82,6 +92,16 @@ class Cluster(ClusterClient):
         self._needs_other_login = False
         # The data directories that nodes had used before the first start of this object.
         self._found_data: list[str] | None = None
+
+    def client_settings_of(self, user: str) -> dict[str, str]:
+        """Like `client_settings`, for a user of the set-up file: `Producer(cluster.client_settings_of("billing"))`."""
+        if not self._login:
+            raise ClusterError("the cluster has no logins: start it with secure=True, --millstream-secure or --secure")
+        path = self.directory / USERS_DIRECTORY / f"{user_file_name(user)}.json"
+        if not path.exists():
+            known = ", ".join(sorted(each.stem for each in path.parent.glob("*.json")))
+            raise ClusterError(f"the set-up file has no user {user}: the users are {known}")
+        return dict(json.loads(path.read_text(encoding="utf-8")))
 
     # --- nodes -------------------------------------------------------------------------------------------------
 
@@ -345,11 +365,15 @@ class Cluster(ClusterClient):
         self._host = host
         if self._found_data is None:
             self._found_data = answer["found_data"]
+        self._variables = answer["variables"]
+        self._note_logins(answer)
+        for text in answer["warnings"]:
+            warn(text)
+
+    def _note_logins(self, answer: Mapping[str, Any]) -> None:
         if "login" in answer:
             self._login, self._passwords = answer["login"], answer["passwords"]
             self.command_config = Path(answer["command_config"])
-        for text in answer["warnings"]:
-            warn(text)
 
     def _end(self, command: str, nodes: tuple[int, ...]) -> None:
         with self._lock:

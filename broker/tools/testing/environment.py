@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from millstream.broker.tools.cli.variables_for_tests import environment_of_test
+from millstream.broker.tools.cli.variables_for_tests import environment_of_test, registry_login
 from millstream.broker.tools.testing.cluster import Cluster
 from millstream.broker.tools.testing.cluster_client import ClusterClient
 
@@ -16,14 +16,17 @@ if TYPE_CHECKING:
 def set_environment(patch: pytest.MonkeyPatch, cluster: ClusterClient) -> None:
     """Let the environment variables of this process name `cluster`, until `patch` is undone."""
     command_config: str | None = ""
+    outer = dict(os.environ)
     if isinstance(cluster, Cluster):
         command_config = None if cluster._needs_other_login else str(cluster.command_config or "")
+        outer |= cluster._variables
     wanted = environment_of_test(
-        os.environ,
+        outer,
         bootstrap=cluster.bootstrap,
         registry=cluster.schema_registry,
         command_config=command_config,
         directory=cluster.directory if isinstance(cluster, Cluster) else None,
+        login=registry_login(cluster.client_settings),
     )
     for name in os.environ.keys() - wanted.keys():
         patch.delenv(name)

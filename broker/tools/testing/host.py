@@ -26,7 +26,7 @@ from typing import Any, TextIO
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import ConfigError
-from millstream.broker.tools.cli.cluster.control_requests import ClusterRequests
+from millstream.broker.tools.cli.cluster.control_requests import ClusterRequests, logins_of
 from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
 
 STDIN, STDOUT, STDERR = 0, 1, 2
@@ -60,7 +60,9 @@ def main() -> None:
         return
     addresses = {"bootstrap": cluster.bootstrap, "schema_registry": cluster.schema_registry}
     found = {"warnings": cluster.warnings, "found_data": [str(each) for each in cluster.found_data]}
-    _write(answers, {"id": first["id"], **addresses, **_logins(cluster), **found})
+    _write(
+        answers, {"id": first["id"], **addresses, **logins_of(cluster), **found, "variables": cluster.needs.variables}
+    )
     import millstream.broker.node.process  # noqa: F401 - loaded once, before the nodes are forked
 
     requests = ClusterRequests(cluster, first["settings"])
@@ -81,17 +83,6 @@ def main() -> None:
         if is_temporary:
             shutil.rmtree(directory, ignore_errors=True)
     os._exit(0)  # at once: destroying all objects takes longer than starting a node
-
-
-def _logins(cluster: LocalCluster) -> dict[str, object]:
-    """What the test must know about a secure cluster."""
-    if (security := cluster.security) is None:
-        return {}
-    return {
-        "login": security.librdkafka_settings,
-        "command_config": str(security.client_settings),
-        "passwords": dict(security.passwords),
-    }
 
 
 def _restore(backup: str, directory: Path, cluster: LocalCluster) -> None:

@@ -6,23 +6,23 @@ from os import PathLike
 
 from millstream.broker.client.client import Bootstrap, parse_addresses
 from millstream.broker.extensions.setup import SetupError, apply_setup, read_setup
+from millstream.broker.tools.cli.variables_for_tests import registry_login, with_login
 from millstream.broker.tools.testing.arguments import warn
-from millstream.broker.tools.testing.cluster_client import WAIT_TIMEOUT_S
+from millstream.broker.tools.testing.cluster import Cluster
+from millstream.broker.tools.testing.cluster_client import WAIT_TIMEOUT_S, ClusterClient
 from millstream.broker.tools.testing.host_process import ClusterError
 
 
-def apply_to_running(path: str | PathLike[str], bootstrap: str, registries: str) -> None:
-    """Apply a set-up file to a running cluster.
-
-    `registries` are URLs with commas between them, or empty. Raises ClusterError unless all of it is applied."""
+def apply_to_running(path: str | PathLike[str], cluster: ClusterClient) -> None:
+    """Apply a set-up file to a running cluster. Raises ClusterError unless all of it is applied."""
+    bootstrap = Bootstrap(parse_addresses(cluster.bootstrap), WAIT_TIMEOUT_S, cluster._security())
     try:
-        outcome = apply_setup(
-            read_setup(path),
-            Bootstrap(parse_addresses(bootstrap), WAIT_TIMEOUT_S),
-            registry=registries.partition(",")[0] or None,
-        )
+        setup = read_setup(path).with_replicas_max(len(cluster.nodes) if isinstance(cluster, Cluster) else None)
+        registry = with_login(cluster.schema_registry.partition(",")[0], registry_login(cluster.client_settings))
+        outcome = apply_setup(setup, bootstrap, registry=registry or None)
     except SetupError as error:
-        raise ClusterError(str(error)) from None
+        advice = ". If the file has ACLs, schemas or password variables, also pass it to `cluster run --setup`"
+        raise ClusterError(f"{error}{advice if isinstance(cluster, Cluster) else ''}") from None
     for text in outcome.warnings:
         warn(text)
     if outcome.conflicts:

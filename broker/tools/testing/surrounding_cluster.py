@@ -29,6 +29,7 @@ class SurroundingCluster(Cluster):
         found = _ask_cluster(Path(directory), command="describe")
         super().__init__(len(found["nodes"]), directory=directory)
         self.bootstrap, self.schema_registry = found["bootstrap"], found["schema_registry"]
+        self._note_logins(found)
         self._first_bootstrap = found.get("first_bootstrap")
         # The set-up file that the tests have applied, and the number of pytest's workers that share the cluster.
         self.setup_file: str | None = None

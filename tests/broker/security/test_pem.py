@@ -9,13 +9,14 @@ import pytest
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.security.tls import client_context, server_context, used_certificates
 from millstream.broker.tools.cli.cluster.local_security import LocalSecurity
+from millstream.broker.tools.cli.cluster.setup_needs import SetupNeeds
 
 
 @pytest.fixture(scope="module")
 def files(tmp_path_factory):
     """A directory with node.pem and authority.pem."""
     directory = tmp_path_factory.mktemp("cluster")
-    LocalSecurity(directory).write_files()
+    LocalSecurity(directory, SetupNeeds()).write_files("localhost:1")
     return directory / "security"
 
 

@@ -46,6 +46,7 @@ SetupFile = Annotated[
         help="Set-up file that is applied before the cluster is ready. Default: KAFKA_SETUP_FILE.",
     ),
 ]
+Secure = Annotated[bool, typer.Option("--secure", help="Use TLS and SASL, with new certificates and a new user.")]
 
 
 @app.command("describe")
@@ -213,9 +214,7 @@ def start(
         typer.Option("--set", "-s", metavar="KEY=VALUE", help="A setting for every node. Can be repeated."),
     ] = None,
     setup: SetupFile = None,
-    secure: Annotated[
-        bool, typer.Option("--secure", help="Use TLS and SASL, with new certificates and a new user.")
-    ] = False,
+    secure: Secure = False,
     as_json: Annotated[
         bool, typer.Option("--json", help="Print one line of JSON when the cluster is ready, instead of text.")
     ] = False,
@@ -314,11 +313,14 @@ def run(
         typer.Option("--set", "-s", metavar="KEY=VALUE", help="A setting for every node. Can be repeated."),
     ] = None,
     setup: SetupFile = None,
+    secure: Secure = False,
 ) -> None:
     """Run a command with a cluster of its own, for example the tests of a program.
 
     The command finds the address in KAFKA_BOOTSTRAP_SERVERS. It can run millstream cluster reset, millstream cluster
     kill 2 and millstream faults without further options. The exit code is that of the command.
+
+    ACLs in the set-up file imply --secure. The folder MILLSTREAM_USERS then has each user's client settings.
 
     \b
     Examples:
@@ -330,7 +332,8 @@ def run(
     import millstream.broker.node.node  # noqa: F401
     from millstream.broker.tools.cli.cluster.main_loops import run_with_cluster
 
-    raise typer.Exit(run_with_cluster(command, nodes=nodes, port=port, settings=_node_settings(settings, setup)))
+    wanted = _node_settings(settings, setup)
+    raise typer.Exit(run_with_cluster(command, nodes=nodes, port=port, settings=wanted, is_secure=secure))
 
 
 @app.command("reset")

@@ -45,6 +45,7 @@ class ClusterRequests:
             "needs_other_login": cluster.needs_other_login,
             "schema_registry": cluster.schema_registry,
             "nodes": cluster.node_ids,
+            **logins_of(cluster),
             "serving": list(filter(cluster.is_serving, cluster.node_ids)),
             "outdated": cluster.outdated_nodes(),
             "overruled": [key for key, value in settings.items() if self._fixed.get(key, value) != value],
@@ -94,11 +95,24 @@ class ClusterRequests:
         FaultRules(control / RULES_DIRECTORY).clear()
         self._cluster.run_all()
         chosen = {key: request[key] for key in ("keep_topics", "setup_file", "timeout_s") if key in request}
+        if (security := self._cluster.security) is not None:
+            chosen |= {"passwords": security.passwords, "mechanism": security.librdkafka_settings["sasl.mechanism"]}
         addresses = [(control / address_file(each)).read_text() for each in self._cluster.node_ids]
         reset_nodes(control, ResetOptions(addresses=addresses, **chosen))
 
     def _configure(self, settings: Mapping[str, str]) -> None:
         self._cluster.change_settings({**settings_for_tests(self._cluster.directory), **settings, **self._fixed})
+
+
+def logins_of(cluster: LocalCluster) -> dict[str, object]:
+    """What the test must know about a secure cluster."""
+    if (security := cluster.security) is None:
+        return {}
+    return {
+        "login": security.librdkafka_settings,
+        "command_config": str(security.client_settings),
+        "passwords": security.passwords,
+    }
 
 
 def _is_alive(pid: int) -> bool:

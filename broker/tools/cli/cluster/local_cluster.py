@@ -39,6 +39,7 @@ from millstream.broker.platform.data_directory import write_private
 from millstream.broker.platform.program_files import has_program_changed
 from millstream.broker.tools.cli.cluster.local_listeners import address_of, bootstrap_listener, with_reserved_port
 from millstream.broker.tools.cli.cluster.local_ports import HttpPorts, ReservedPorts, chosen_http_ports
+from millstream.broker.tools.cli.cluster.setup_needs import SetupNeeds, setup_needs
 from millstream.broker.tools.cli.node_log import log_to_stderr
 from millstream.broker.tools.cli.output import counted, os_error_text
 from millstream.broker.tools.python_command import python_command
@@ -80,6 +81,7 @@ class LocalCluster:
 
     `first_port` 0 means any free ports. An existing `directory` keeps its ports; `first_port` is then ignored.
     If `is_for_tests`, `first_port` is never ignored, and only the brokers count from it. All other ports are free ones.
+    Such a cluster also gets what its set-up file needs (setup_needs.py), which adds passwords to `os.environ`.
     If `is_secure`, the cluster has TLS and logins, with certificates and users in `directory`. If `has_console`, each
     node has a console. Raises ConfigError or ClientError before anything in `directory` has changed.
     `interrupt` is a file descriptor. When it becomes readable, `start` stops waiting and raises Interrupted.
@@ -109,10 +111,13 @@ class LocalCluster:
         self._listener: Listener | None = None
         # Whether a node had used it before this cluster did, for each data directory that node 1 has had.
         self._was_used: dict[Path, bool] = {}
+        self.needs = setup_needs(self._settings) if is_for_tests else SetupNeeds()
+        os.environ.update(self.needs.variables)  # the nodes inherit them
+        self._defaults = {**self.needs.settings, **({"test.replicas.max": str(node_count)} if is_for_tests else {})}
         self._reserved = ReservedPorts(chosen_http_ports(settings, node_count))
         try:
             self.plan = _plan(directory, node_count, first_port, self._reserved, is_for_tests=is_for_tests)
-            self.security = self._security(is_secure=is_secure)
+            self.security = self._security(is_secure=is_secure or self.needs.has_logins)
             config = self._apply_settings()
             # What the nodes will log about their settings and their set-up.
             self.warnings = list(config.warnings)
@@ -328,7 +333,7 @@ class LocalCluster:
         # Imported late: most clusters do not need it.
         from millstream.broker.tools.cli.cluster.local_security import LocalSecurity
 
-        return LocalSecurity(self.directory)
+        return LocalSecurity(self.directory, self.needs)
 
     def _settings_of(self, node: NodePlan) -> dict[str, str]:
         settings = {
@@ -340,6 +345,7 @@ class LocalCluster:
             "log.dirs": str(self.data_directory(node.node_id).resolve()),
             "min.insync.replicas": str(min(3, len(self.plan)) // 2 + 1),
             **({} if self.security is None else self.security.node_settings(node.client_port, node.controller_port)),
+            **self._defaults,
             **self._settings,
         }
         if self._listener is not None:
@@ -352,7 +358,7 @@ class LocalCluster:
             nodes = [[node.node_id, node.client_port, node.controller_port] for node in self.plan]
             (self.directory / PLAN_FILE).write_text(json.dumps({"nodes": nodes}) + "\n")
         if self.security is not None:
-            self.security.write_files()
+            self.security.write_files(self.bootstrap)
         for index, node in enumerate(self.plan):
             settings = self._settings_of(node) | self._http_ports.settings_of(index)
             path = self._path(node.node_id)

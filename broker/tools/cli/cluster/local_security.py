@@ -1,11 +1,13 @@
-"""Certificates and a user for a local cluster that is started with `--secure`.
+"""Certificates and users for a local cluster that is started with `--secure`, or whose tests need logins.
 
     DIRECTORY/security/authority.pem       the certificate that clients trust
     DIRECTORY/security/node.pem            key and certificate of all nodes
     DIRECTORY/security/client.properties   client settings, with the password
-    DIRECTORY/security/passwords.json      the passwords of both users
+    DIRECTORY/security/passwords.json      the passwords of the users that were created with the cluster
+    DIRECTORY/security/users/NAME.*        the settings of each user: `.properties` for Java, `.json` for librdkafka
 
 Nodes identify each other by certificate on the controller listener, and log in as the user `node` on the other one.
+`admin` and `node` are super users. If the set-up file of a test declares such a name, ours gets the prefix `test-`.
 """
 
 from __future__ import annotations
@@ -13,66 +15,86 @@ from __future__ import annotations
 import datetime
 import ipaddress
 import json
-import secrets
 from collections.abc import Mapping
 from pathlib import Path
 
 from millstream.broker.cluster import write_first_users
+from millstream.broker.config.properties import escape_value
 from millstream.broker.platform.data_directory import write_private
+from millstream.broker.tools.cli.cluster.setup_needs import SetupNeeds, random_password
+from millstream.broker.tools.cli.settings_for_tests import USERS_DIRECTORY, user_file_name
 from millstream.wal import OsFilesystem
 
 CLIENT, NODE = "admin", "node"
 MECHANISM = "SCRAM-SHA-512"
 VALID_DAYS = 3650
-PASSWORD_BYTES = 15
 
 
 class LocalSecurity:
     """The security files of a local cluster. A restarted cluster keeps its certificates and passwords."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, needs: SetupNeeds) -> None:
         self._directory = (directory / "security").resolve()
+        self._users_directory = directory / USERS_DIRECTORY
         self.client_settings = self._directory / "client.properties"
         self._passwords_path = self._directory / "passwords.json"
+        own = [f"test-{name}" if name in needs.users else name for name in (CLIENT, NODE)]
         self._passwords: dict[str, str] = (
             json.loads(self._passwords_path.read_text())
             if self._passwords_path.exists()
-            else {user: secrets.token_urlsafe(PASSWORD_BYTES) for user in (CLIENT, NODE)}
+            else {user: random_password() for user in (*own, *sorted(needs.other_users))}
         )
+        self._client, self._node = list(self._passwords)[:2]
+        # The password and the mechanism of each user.
+        self._logins = {**{user: (password, MECHANISM) for user, password in self._passwords.items()}, **needs.users}
 
-    def write_files(self) -> None:
+    def write_files(self, bootstrap: str) -> None:
         """Write the client settings. For a new cluster, also write the certificates and passwords."""
+        self._users_directory.mkdir(parents=True, exist_ok=True)
         if not self._passwords_path.exists():
-            self._directory.mkdir(parents=True, exist_ok=True)
             _make_certificates(self._directory)
             write_private(self._passwords_path, json.dumps(self._passwords))
-        lines = {
-            "security.protocol": "SASL_SSL",
-            "sasl.mechanism": MECHANISM,
-            "sasl.jaas.config": self._login_module(CLIENT),
-            "ssl.truststore.type": "PEM",
-            "ssl.truststore.location": str(self._directory / "authority.pem"),
-        }
-        write_private(self.client_settings, "".join(f"{key}={value}\n" for key, value in lines.items()))
+        _write_properties(self.client_settings, self._java_settings(self._client))
+        address = {"bootstrap.servers": bootstrap}
+        for user, (password, _) in self._logins.items():
+            registry = {"basic.auth.credentials.source": "USER_INFO", "basic.auth.user.info": f"{user}:{password}"}
+            path = self._users_directory / user_file_name(user)
+            _write_properties(Path(f"{path}.properties"), address | self._java_settings(user) | registry)
+            write_private(Path(f"{path}.json"), json.dumps(address | self._librdkafka_settings(user)))
 
     @property
-    def passwords(self) -> Mapping[str, str]:
+    def passwords(self) -> dict[str, str]:
+        """Those of the users that were created with the cluster, for `MECHANISM`."""
         return self._passwords
 
     @property
     def librdkafka_settings(self) -> dict[str, str]:
         """The content of client.properties, with librdkafka's keys."""
+        return self._librdkafka_settings(self._client)
+
+    def _librdkafka_settings(self, user: str) -> dict[str, str]:
+        password, mechanism = self._logins[user]
         return {
             "security.protocol": "SASL_SSL",
-            "sasl.mechanism": MECHANISM,
-            "sasl.username": CLIENT,
-            "sasl.password": self._passwords[CLIENT],
+            "sasl.mechanism": mechanism,
+            "sasl.username": user,
+            "sasl.password": password,
             "ssl.ca.location": str(self._directory / "authority.pem"),
+        }
+
+    def _java_settings(self, user: str) -> dict[str, str]:
+        return {
+            "security.protocol": "SASL_SSL",
+            "sasl.mechanism": self._logins[user][1],
+            "sasl.jaas.config": self._login_module(user),
+            "ssl.truststore.type": "PEM",
+            "ssl.truststore.location": str(self._directory / "authority.pem"),
         }
 
     def _login_module(self, user: str) -> str:
         module = "org.apache.kafka.common.security.scram.ScramLoginModule"
-        return f'{module} required username="{user}" password="{self._passwords[user]}";'
+        name, password = (json.dumps(each, ensure_ascii=False) for each in (user, self._logins[user][0]))
+        return f"{module} required username={name} password={password};"
 
     def node_settings(self, client_port: int, controller_port: int) -> Mapping[str, str]:
         return {
@@ -81,18 +103,22 @@ class LocalSecurity:
             "ssl.keystore.location": str(self._directory / "node.pem"),
             "ssl.truststore.location": str(self._directory / "authority.pem"),
             "listener.name.controller.ssl.client.auth": "required",
-            "sasl.enabled.mechanisms": MECHANISM,
+            "sasl.enabled.mechanisms": ",".join(sorted({mechanism for _, mechanism in self._logins.values()})),
             "sasl.mechanism.inter.broker.protocol": MECHANISM,
             # Only has an effect with authorizer.class.name. A node's principal is its SCRAM user on the SASL_SSL
             # listener, and the name in its certificate on the CONTROLLER listener.
-            "super.users": f"User:{CLIENT};User:{NODE};User:CN={NODE}",
-            f"listener.name.sasl_ssl.{MECHANISM.lower()}.sasl.jaas.config": self._login_module(NODE),
+            "super.users": f"User:{self._client};User:{self._node};User:CN={NODE}",
+            f"listener.name.sasl_ssl.{MECHANISM.lower()}.sasl.jaas.config": self._login_module(self._node),
         }
 
     def add_users(self, data_directory: Path) -> None:
         """Create the users with the cluster, if it is new."""
         if not data_directory.exists():
             write_first_users(OsFilesystem(), str(data_directory), self._passwords, [MECHANISM])
+
+
+def _write_properties(path: Path, settings: Mapping[str, str]) -> None:
+    write_private(path, "".join(f"{key}={escape_value(value)}\n" for key, value in settings.items()))
 
 
 def _make_certificates(directory: Path) -> None:

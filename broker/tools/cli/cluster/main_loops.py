@@ -29,7 +29,7 @@ from millstream.broker.tools.cli.cluster.screen import LiveScreen, PlainScreen, 
 from millstream.broker.tools.cli.cluster.state import observe
 from millstream.broker.tools.cli.output import say, warn
 from millstream.broker.tools.cli.settings_for_tests import settings_for_tests
-from millstream.broker.tools.cli.variables_for_tests import environment_of_test
+from millstream.broker.tools.cli.variables_for_tests import environment_of_test, registry_login
 
 REFRESH_INTERVAL_S = 1.0
 SENDER_TIMEOUT_S = 1.0
@@ -180,7 +180,9 @@ def wake_on_signals() -> int:
 # --- millstream cluster run -------------------------------------------------------------------------------------------
 
 
-def run_with_cluster(command: Sequence[str], *, nodes: int, port: int, settings: Mapping[str, str]) -> int:
+def run_with_cluster(
+    command: Sequence[str], *, nodes: int, port: int, settings: Mapping[str, str], is_secure: bool
+) -> int:
     """Run a command, such as the tests of a program, with a cluster of its own.
 
     Returns the exit status of the command. If it fails, the logs and data of the nodes are kept."""
@@ -194,6 +196,7 @@ def run_with_cluster(command: Sequence[str], *, nodes: int, port: int, settings:
             node_count=nodes,
             first_port=port,
             settings={**settings_for_tests(directory), **settings},
+            is_secure=is_secure,
             is_for_tests=True,
         )
         for warning in cluster.warnings:
@@ -221,12 +224,14 @@ def _status_after_signal(wake: int) -> int:
 
 def _run(command: Sequence[str], cluster: LocalCluster, settings: Mapping[str, str], wake: int) -> int:
     """Run the user's program, and meanwhile serve control commands such as `millstream cluster kill 2`."""
+    command_config = "" if cluster.security is None else str(cluster.security.client_settings)
     environment = environment_of_test(
         os.environ,
         bootstrap=cluster.bootstrap,
         registry=cluster.schema_registry,
-        command_config=None if cluster.needs_other_login else "",
+        command_config=None if cluster.needs_other_login else command_config,
         directory=cluster.directory,
+        login="" if cluster.security is None else registry_login(cluster.security.librdkafka_settings),
     )
     environment["MILLSTREAM_BOOTSTRAP"] = cluster.bootstrap  # for the pytest plugin
     # Append our directory to PATH, so that the command finds `millstream` but keeps its own `python`.

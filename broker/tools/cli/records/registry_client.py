@@ -9,7 +9,12 @@ import typer
 from millstream.broker.client.client import Client, parse_addresses
 from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.client.registry import RegistryClient
-from millstream.broker.tools.cli.variables_for_tests import REGISTRY_VARIABLE, TEST_CLUSTER_VARIABLE
+from millstream.broker.tools.cli.variables_for_tests import (
+    LOGIN_VARIABLE,
+    REGISTRY_VARIABLE,
+    TEST_CLUSTER_VARIABLE,
+    with_login,
+)
 
 
 def registry_of(client: Client, url: str) -> RegistryClient:
@@ -27,4 +32,4 @@ def registry_of_test(client: Client) -> str | None:
         return None
     if not os.environ.get(REGISTRY_VARIABLE):
         raise InvalidArgument("the test's cluster has no schema registry: start it with schema.registry.enable=true")
-    return os.environ[REGISTRY_VARIABLE]
+    return with_login(os.environ[REGISTRY_VARIABLE], os.environ.get(LOGIN_VARIABLE, ""))

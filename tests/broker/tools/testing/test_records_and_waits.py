@@ -124,7 +124,7 @@ def test_warnings_about_values_seed_data_and_settings_reach_the_test(cluster, tm
     setup.write_text("topics: {orders: {records: orders.txt}}\nschemas: {orders-value: order.avsc}")
 
     with pytest.warns(UserWarning, match="'day'"):
-        apply_to_running(setup, cluster.bootstrap, cluster.schema_registry)
+        apply_to_running(setup, cluster)
     with pytest.warns(UserWarning, match="'day'") as caught:
         cluster.produce("orders", order, encode=True)
     assert caught.pop(UserWarning).filename == __file__
