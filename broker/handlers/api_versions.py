@@ -18,10 +18,10 @@ from dataclasses import replace
 from functools import partial
 
 from millstream.broker.handler_support import Services
-from millstream.broker.metadata import KRAFT_VERSION, SUPPORTED, finalized
+from millstream.broker.metadata import SUPPORTED, finalized
 from millstream.broker.network import NODE_SOFTWARE, Api, identity_field, incarnation_in
 from millstream.broker.request import ANONYMOUS, RequestContext
-from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, ApiKey, PrivateApiKey
+from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, ApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.api_versions import (
     ApiVersion,
@@ -58,14 +58,12 @@ def handle(
     image = services.metadata.image
     knows_private = request.client_software_name == NODE_SOFTWARE[0]
     knows_level_0 = context.api_version >= FEATURE_LEVEL_0_MIN_VERSION
-    # Only a node that can vote lists kraft.version. The active controller checks for it before it adds a voter.
-    can_vote = services.config.is_controller or PrivateApiKey.JOIN_QUORUM not in apis
     response = ApiVersionsResponse(
         api_keys=[_range(api) for api in apis.values() if knows_private or api.key < FIRST_PRIVATE_KEY],
         supported_features=[
             SupportedFeatureKey(name=name, min_version=low, max_version=high)
             for name, (low, high) in SUPPORTED.items()
-            if (low or knows_level_0) and (can_vote or name != KRAFT_VERSION)
+            if low or knows_level_0
         ],
         finalized_features_epoch=image.metadata_offset,
         finalized_features=[

@@ -5,10 +5,10 @@ That is a note and not a finding: the cluster is healthy, and an operator may ke
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 
 from millstream.broker.metadata import METADATA_VERSION, name_some
+from millstream.broker.releases import release_rank
 
 COMMAND = "`millstream features upgrade --execute`"
 
@@ -38,12 +38,8 @@ def nodes_behind(newest_by_node: Mapping[int, int]) -> list[int]:
 
 
 def nodes_of_older_releases(releases: Mapping[int, str]) -> list[int]:
-    """The nodes whose release is older than that of another node. 0.7.0-dev is older than 0.7.0."""
-    ranks = {
-        node_id: (*map(int, found.groups()), found.end() == len(release))
-        for node_id, release in releases.items()
-        if (found := re.match(r"(\d+)\.(\d+)\.(\d+)", release))
-    }
+    """The nodes whose release is older than that of another node."""
+    ranks = {node_id: rank for node_id, release in releases.items() if (rank := release_rank(release))}
     newest = max(ranks.values(), default=())
     return sorted(node_id for node_id, rank in ranks.items() if rank < newest)
 

@@ -125,8 +125,6 @@ class LogManager:
         # that it does not assign to this node are then neither renamed nor replaced. `unassigned` has their names.
         self.keeps_unassigned = False
         self.unassigned: list[str] = []
-        # Whether the journal may keep the entries of single partitions, which earlier releases would not read.
-        self.may_keep_entries = False
         # The offline partitions for which `get_or_create` was called.
         self._assigned_offline: set[TopicPartition] = set()
 
@@ -169,17 +167,10 @@ class LogManager:
         # Sync even if they were gone already: an earlier start may have crashed before this sync.
         disk.sync_directory(self.data_directory)
 
-    def use_checksums(self) -> None:
-        """From now on, also write `logs-checkpoint` and summaries of segments, which earlier releases do not know."""
-        if not self.files.has_checksums:
-            self.files.has_checksums = True
-            for log in self.logs.values():
-                log.segments.writes_summaries = True
-
     def _adopt(self, log: PartitionLog) -> None:
         log.on_dirty, log.on_failed = self._mark_dirty, self._on_failed
         log.store_offsets_in(self.files)
-        log.segments.writes_summaries = self.files.has_checksums
+        log.segments.writes_summaries = True
         log.producer_snapshots.share(self.producer_limit)
         log.segments.newest_writes.share(self._write_memory)
         self.logs[(log.topic_id, log.partition)] = log
@@ -563,19 +554,13 @@ class LogManager:
         checkpoint = yield from self._checkpoints.begin(logs)
         self.files.checkpoint_began()
         checkpoint.kept_owners = frozenset(encode_owner(*key) for key in self._unsynced_keys())
-        if not self.need_journal:
-            checkpoint.sequence = sequence
+        checkpoint.sequence = sequence
         return checkpoint
 
     def needs_checkpoint(self, log: PartitionLog) -> bool:
         """Whether `log` has changes that no checkpoint has synced. No checkpoint may be running."""
         self._checkpoints.take_back_work()
         return log.is_dirty
-
-    @property
-    def need_journal(self) -> bool:
-        """Whether the journal must not be trimmed at all."""
-        return not self.may_keep_entries and bool(self.offline or self._unsynced_keys())
 
     def _unsynced_keys(self) -> set[TopicIdPartition]:
         """The partitions that need their entries: an offline log has not applied them, and a failed one is not synced.

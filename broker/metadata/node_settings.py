@@ -117,6 +117,11 @@ def _decoded(text: str) -> SettingsHistory:
     return msgspec.json.decode(text, type=SettingsHistory)
 
 
+def names_its_release(image: MetadataImage, node_id: int) -> bool:
+    """Whether the node last ran a release after 0.12.0, which names itself on each connection."""
+    return (settings := settings_of(image, node_id)) is not None and MIN_ISR_BY_REPLICAS in settings.values
+
+
 def operators_defaults(image: MetadataImage) -> dict[str, str]:
     """The dynamic settings that an operator has set for all brokers."""
     defaults = dict(image.default_broker_configs())

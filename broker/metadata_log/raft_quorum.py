@@ -24,7 +24,6 @@ from millstream.broker.metadata_log.log_storage import open_log
 from millstream.broker.metadata_log.peers import Peers
 from millstream.broker.metadata_log.quorum import QuorumSettings
 from millstream.broker.metadata_log.ready_loop import ReadyLoop, SnapshotTaker
-from millstream.broker.metadata_log.salts import salt_when_allowed
 from millstream.broker.metadata_log.snapshot_file import Snapshot
 from millstream.broker.metadata_log.transport import Transport
 from millstream.broker.metadata_log.watch import LeadershipWatch
@@ -53,7 +52,7 @@ from millstream.raft import (
     VoteRequest,
     limit_bytes,
 )
-from millstream.wal import CorruptionError, Filesystem, StorageError
+from millstream.wal import SALT_BYTES, CorruptionError, Filesystem, StorageError
 
 logger = logging.getLogger(__name__)
 
@@ -218,7 +217,7 @@ class RaftQuorum:
         self._applied = AppliedLog(publisher)
         self._storage = open_log(self._filesystem, self._directory, self._settings)
         self._storage.make_room_with(self._space.make_room)
-        salt_when_allowed(self._storage.use_salts, publisher, self._random)
+        self._storage.use_salts(self._random.randbytes(SALT_BYTES))
         self.began_empty = self._storage.began_empty
         # End of the log when this node started.
         self.start_index = self._storage.last_index()

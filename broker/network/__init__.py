@@ -24,7 +24,7 @@ from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.listener import Listener, ListenerLimits, OpenConnections
 from millstream.broker.network.login_settings import LoginRules, NodeUsers
 from millstream.broker.network.peer import PeerConnection, PeerConnector
-from millstream.broker.network.peer_dialer import OtherCluster, PeerRefused
+from millstream.broker.network.peer_dialer import OtherCluster, PeerRefused, PeerTooOld
 from millstream.broker.network.peer_link import Address, PeerUnreachable
 from millstream.broker.network.peer_versions import PeerVersions, identity_field, incarnation_in
 from millstream.broker.network.peer_watch import PeerWatch
@@ -59,6 +59,7 @@ __all__ = [
     "PeerConnection",
     "PeerConnector",
     "PeerRefused",
+    "PeerTooOld",
     "PeerUnreachable",
     "PeerVersions",
     "PeerWatch",

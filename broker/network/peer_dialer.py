@@ -14,6 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import cast
 
+from millstream import __version__
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.hosts import certificate_name, host_and_port
 from millstream.broker.network.peer_link import Address, PeerLink, PeerUnreachable
@@ -22,12 +23,16 @@ from millstream.broker.network.peer_versions import (
     PeerVersions,
     api_versions_request,
     identity_in,
+    release_in,
 )
 from millstream.broker.platform.host_names import NEXT_ADDRESS_S, HostNames
+from millstream.broker.releases import BASE_LEVEL, PREVIOUS_RELEASE, WITHOUT_BASE_LEVEL, too_old
 from millstream.broker.security import LoginFailed
 from millstream.broker.security.client import ClientSecurity
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.api_versions import ApiVersionsResponse
+from millstream.protocol.messages.cluster import RELEASE_TAG, DescribeClusterRequest, DescribeClusterResponse
 
 # How long one attempt waits for the first addresses of a name. The look-up goes on, and serves a later attempt.
 LOOKUP_WAIT_S = 2.0
@@ -45,6 +50,10 @@ class PeerRefused(PeerUnreachable):
 
 class PeerClosed(PeerUnreachable):
     """The connection was accepted, and closed before the node had answered."""
+
+
+class PeerTooOld(PeerUnreachable):
+    """The releases of the two nodes cannot form a cluster."""
 
 
 class OtherCluster(PeerUnreachable):
@@ -130,10 +139,11 @@ class PeerDialer:
             await self._log_in(link, security, where)
             response = await self._request_versions(link, security, where)
             self._require_identity(response, where)
+            link.versions = PeerVersions.from_response(host_and_port(*address), response)
+            await self._require_release(link, link.versions, response, where)
         except BaseException:
             link.abort("this node closed the connection")
             raise
-        link.versions = PeerVersions.from_response(host_and_port(*address), response)
         return link
 
     async def _connect(
@@ -188,6 +198,27 @@ class PeerDialer:
             raise PeerUnreachable(f"{where} leads to node {node_id}, not to node {self.node_id}")
         if cluster_id and self.cluster_id() not in ("", cluster_id):
             raise OtherCluster(f"{where} leads to a node of another cluster, {cluster_id}", cluster_id)
+
+    async def _require_release(
+        self, link: PeerLink, versions: PeerVersions, response: ApiVersionsResponse, where: str
+    ) -> None:
+        release, _, oldest = release_in(response).partition(" ")
+        if not release and {ApiKey.FETCH, ApiKey.DESCRIBE_CLUSTER} <= versions.ranges.keys():
+            # Up to 0.12.0, a node names its release only in this response, and only as a broker.
+            request = DescribeClusterRequest(unknown_tagged_fields=[(RELEASE_TAG, b"")])
+            try:
+                async with asyncio.timeout(self.handshake_timeout_s):
+                    release = release_in(await link.send(request, DescribeClusterResponse, 0))
+            except TimeoutError:
+                raise PeerUnreachable(f"{where} accepts connections, but does not answer DescribeCluster") from None
+        if not release and versions.features.get("metadata.version", (0, BASE_LEVEL))[1] < BASE_LEVEL:
+            release = WITHOUT_BASE_LEVEL
+        node = f"the node at {where}" if self.node_id is None else f"node {self.node_id}"
+        refusal = too_old(node, release or PREVIOUS_RELEASE) or too_old(
+            "this node", __version__, beside=release, oldest=oldest
+        )
+        if refusal:
+            raise PeerTooOld(refusal)
 
 
 async def has_addresses(names: HostNames, host: str, wait_s: float) -> bool:

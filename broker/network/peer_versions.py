@@ -1,12 +1,13 @@
 """What a node learns from the ApiVersions response of another: its versions, and which node it is.
 
 A caller names the newest version that it supports, and the request is sent in the newest version that both nodes
-support. Nodes of different releases can therefore form one cluster. If there is no common version, the request fails,
+support. Nodes of two releases can therefore form one cluster. If there is no common version, the request fails,
 and an error is logged once for each connection.
 
-The response to a node has a tagged field. Kafka's own check in version 5 does not suit nodes without a cluster id.
+The response to a node has tagged fields. Kafka's own check in version 5 does not suit nodes without a cluster id.
 
     10000: the node id (32 bits), then the cluster id in UTF-8, which is empty if the node has none yet
+    10010: its release, a space, and the oldest release beside which it runs
 
 The request of a broker to another has one, too. With it, the broker is recognised on any listener (`NodeUsers`).
 
@@ -19,8 +20,12 @@ import logging
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from millstream import __version__
+from millstream.broker.releases import PREVIOUS_RELEASE
+from millstream.protocol import Response
 from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, ApiKey, PrivateApiKey
 from millstream.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from millstream.protocol.messages.cluster import RELEASE_TAG
 
 logger = logging.getLogger(__name__)
 
@@ -91,13 +96,20 @@ def incarnation_in(request: ApiVersionsRequest) -> bytes:
 
 
 def identity_field(node_id: int, cluster_id: str) -> list[tuple[int, bytes]]:
-    return [(IDENTITY_TAG, node_id.to_bytes(4) + cluster_id.encode())]
+    return [
+        (IDENTITY_TAG, node_id.to_bytes(4) + cluster_id.encode()),
+        (RELEASE_TAG, f"{__version__} {PREVIOUS_RELEASE}".encode()),
+    ]
 
 
 def identity_in(response: ApiVersionsResponse) -> tuple[int, str] | None:
-    """The node id and the cluster id. None if the node runs a release before 0.5.0."""
+    """The node id and the cluster id. None if the response is not that of a node."""
     packed = dict(response.unknown_tagged_fields or ()).get(IDENTITY_TAG)
     return None if packed is None else (int.from_bytes(packed[:4]), str(packed[4:], "utf-8", "replace"))
+
+
+def release_in(response: Response) -> str:
+    return str(dict(response.unknown_tagged_fields or ()).get(RELEASE_TAG, b""), "utf-8", "replace")
 
 
 def _name(key: int) -> str:

@@ -243,12 +243,11 @@ class Housekeeping:
         yield from held_journal_findings(self._partitions.node_id, self._journal)
         if self._failures.final_reason:
             return  # the node writes nothing, so the journal does not grow
-        if self._logs.space.is_full and not (self._logs.need_journal or self._logs.disk.volume.sync_failure):
+        if self._logs.space.is_full and not self._logs.disk.volume.sync_failure:
             return  # the full disk is the cause, and has its own finding
-        if self._checkpoint_failure or self._logs.need_journal:
+        if self._checkpoint_failure:
             node_id = self._partitions.node_id
-            cause = "checkpoints fail" if self._checkpoint_failure else "a partition is offline or has failed"
-            problem = f"The journal of node {node_id} cannot be trimmed, because {cause}"
+            problem = f"The journal of node {node_id} cannot be trimmed, because checkpoints fail"
             advice = "It grows until the disk is full. The node's log says what to do."
             if self._logs.disk.volume.sync_failure:
                 advice = "It grows until the disk is full. A sync has failed: restart the node when the disk works."

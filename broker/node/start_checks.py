@@ -24,9 +24,12 @@ import os
 import shlex
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 from millstream.broker.cluster import (
     FirstControllers,
+    ask_releases,
+    broker_connection,
     find_cluster,
     first_controllers,
     member_addresses,
@@ -47,6 +50,7 @@ from millstream.broker.metadata import (
     MetadataImage,
     is_recovered,
     name_partitions,
+    names_its_release,
     recovered_end_offset,
 )
 from millstream.broker.metadata_log import (
@@ -124,8 +128,14 @@ async def check_start(
     security.load()
     await listeners.check_addresses()
     await optional.check_settings()
+    names = HostNames(platform.look_up, lambda: platform.clock.monotonic_ms() / 1000)
+    connector = partial(PeerConnector, asyncio.get_running_loop(), names=names, jitter=platform.rng.random)
+    to_controllers = connector(security=security.security_of_controllers)
+    if found.metadata.cluster_id and not names_its_release(found.metadata, config.node_id):
+        to_brokers = connector(security=security.security_of_brokers)
+        await _refuse_old_nodes(found.metadata, config, to_brokers, to_controllers)
     if found.must_find_cluster:
-        await _find_cluster(found, config, platform, security)
+        await _find_cluster(found, config, to_controllers)
     return found
 
 
@@ -134,7 +144,7 @@ def forget_votes(found: DataDirectory, filesystem: Filesystem) -> None:
 
     If `meta.properties` has no cluster id, it is removed, so the node gets a new directory id. The controllers then do
     not take it for the voter whose votes were lost."""
-    # This metadata log has no entry of any cluster. Earlier versions left such a log when they refused to start.
+    # This metadata log has no entry of any cluster.
     remove_own_files(filesystem, f"{found.path}/{METADATA}", is_metadata_log_file)
     if found.first_controllers:
         write_first_controllers(filesystem, found.path, {})  # they are those of a cluster that has begun long ago
@@ -245,10 +255,23 @@ def _awaits_uploads(partition: Partition, image: MetadataImage) -> bool:
     return was_absent or partition.log.log_start_offset > listed_end
 
 
-async def _find_cluster(found: DataDirectory, config: BrokerConfig, platform: Platform, security: NodeSecurity) -> None:
-    loop = asyncio.get_running_loop()
-    names = HostNames(platform.look_up, lambda: platform.clock.monotonic_ms() / 1000)
-    connector = PeerConnector(loop, names=names, jitter=platform.rng.random, security=security.security_of_controllers)
+async def _refuse_old_nodes(
+    image: MetadataImage, config: BrokerConfig, to_brokers: PeerConnector, to_controllers: PeerConnector
+) -> None:
+    """For the first start after an upgrade. Raises WrongDirectory if a running node of this cluster is too old."""
+    addresses, listener = {**image.members, **member_addresses(config)}, config.inter_broker_listener_name or ""
+    refusals = await ask_releases(
+        broker_connection(to_brokers, image, node_id, listener)
+        if node_id in image.brokers
+        else to_controllers.connection(partial(addresses.get, node_id), client_id="release", node_id=node_id)
+        for node_id in sorted({*image.brokers, *addresses})
+        if node_id != config.node_id and not names_its_release(image, node_id)
+    )
+    if refusal := next(filter(None, refusals), ""):
+        raise WrongDirectory(f"{refusal}. Nothing was changed")
+
+
+async def _find_cluster(found: DataDirectory, config: BrokerConfig, connector: PeerConnector) -> None:
     voters = member_addresses(config) or {node_id: each.address for node_id, each in found.first_controllers.items()}
     servers = [(server.host, server.port) for server in config.controller_quorum_bootstrap_servers]
     others = [*(address for node_id, address in voters.items() if node_id != config.node_id), *servers]

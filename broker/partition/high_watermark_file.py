@@ -25,7 +25,6 @@ class HighWatermarkCheckpoint:
     def __init__(self, filesystem: Filesystem, data_directory: str) -> None:
         self._filesystem = filesystem
         self._path = f"{data_directory}/{HIGH_WATERMARKS}"
-        self.has_checksum = False  # earlier releases take a file with one for damaged
         self._written: dict[TopicIdPartition, int] = {}
 
     def read(self) -> dict[TopicIdPartition, int]:
@@ -42,7 +41,7 @@ class HighWatermarkCheckpoint:
 
     def write(self, offsets: dict[TopicIdPartition, int]) -> None:
         """Write and sync the file. Blocks, so call it on a worker thread. Raises StorageError."""
-        write_by_topic_id(Disk(self._filesystem, 1), self._path, offsets, has_checksum=self.has_checksum)
+        write_by_topic_id(Disk(self._filesystem, 1), self._path, offsets, has_checksum=True)
         self._written = offsets
 
     def store_losses(self, lost: Mapping[TopicIdPartition, int]) -> None:

@@ -8,7 +8,6 @@ from contextlib import nullcontext
 import pytest
 from support.network.canned_http import answer, serving
 from support.network.certificates import Identity
-from support.processes.data_node import data_node
 
 from millstream.broker.blocking_http import HttpClient
 from millstream.broker.client.client import parse_addresses
@@ -20,10 +19,8 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.config.listener_security import security_of
 from millstream.broker.config.listeners import on_every_interface
 from millstream.broker.controller.client_quotas import read_entity
-from millstream.broker.controller.configs import decide_config_changes
 from millstream.broker.extensions.acl_mistakes import host_mistake
 from millstream.broker.extensions.console.connect.connect_worker import Worker
-from millstream.broker.handlers import incremental_alter_configs
 from millstream.broker.hosts import (
     comparable_host,
     host_and_port,
@@ -33,7 +30,6 @@ from millstream.broker.hosts import (
     parse_host,
     split_address,
 )
-from millstream.broker.metadata import RESOURCE_BROKER, FeatureLevelRecord, MetadataImage
 from millstream.broker.network.http import is_expected_host
 from millstream.broker.network.http_client import exchange
 from millstream.broker.node.connection_overrides import ConnectionOverrides
@@ -44,8 +40,6 @@ from millstream.broker.security.tls import client_context, server_context
 from millstream.broker.tools.cli import health
 from millstream.broker.tools.cli.admin.configs import example
 from millstream.broker.tools.processes.plan import plan_processes
-from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.configs import AlterableConfig, AlterConfigsResource, IncrementalAlterConfigsRequest
 
 SPELLINGS = {
     "kafka-1.test": ["kafka-1.test", "Kafka-1.TEST", "kafka-1.test."],
@@ -169,17 +163,6 @@ def test_unknown_name_in_the_overrides_only_gets_a_warning(caplog):
     assert "cannot look up db" in caplog.text
 
 
-@pytest.mark.parametrize("text", ["localhost:5", "::1:5,[::2]:5"])
-def test_override_that_earlier_releases_cannot_read_needs_the_metadata_version(text):
-    def records_at(level, value):
-        image = MetadataImage(features={"metadata.version": level})
-        return decide_config_changes(image, [(RESOURCE_BROKER, "", {"max.connections.per.ip.overrides": value})])
-
-    assert len(records_at(35, text)) == len(records_at(34, "::1:5, 127.0.0.1:2")) == 1
-    with pytest.raises(KafkaError, match="version 35"):
-        records_at(34, text)
-
-
 @every_spelling
 def test_acl_matches_its_address_or_is_named_as_a_mistake(text, host):
     if not ip_address_of(host):
@@ -222,23 +205,6 @@ def test_health_and_urls_reach_the_host(text, monkeypatch):
         assert TokenSource(url, {"clientId": "a", "clientSecret": "b"}).token() == "a"
 
     assert all(is_expected_host(each.headers["Host"], bound) for each in server.requests)
-
-
-@pytest.mark.parametrize(("level", "expected"), [(34, ErrorCode.UNSUPPORTED_VERSION), (35, ErrorCode.NONE)])
-def test_validation_of_an_override_checks_the_metadata_version_and_changes_nothing(level, expected):
-    async def set_level():
-        await node.metadata.controller.proposals.submit([FeatureLevelRecord("metadata.version", level)])
-
-    configs = [AlterableConfig(name="max.connections.per.ip.overrides", value="localhost:5")]
-    resource = AlterConfigsResource(resource_type=RESOURCE_BROKER, configs=configs)
-    request = IncrementalAlterConfigsRequest(resources=[resource], validate_only=True)
-    with data_node() as node:
-        node.metadata.run(set_level())
-        before = node.metadata.controller.image.configs
-
-        [response] = node.begin(incremental_alter_configs.handle, request, version=1).responses
-
-        assert (response.error_code, node.metadata.controller.image.configs) == (expected, before)
 
 
 def connect_as_command(port, tls):

@@ -207,9 +207,7 @@ def test_recovered_topic_takes_its_remote_records_back(start_broker, topic, tmp_
 
 
 @pytest.mark.exhaustive
-def test_data_without_a_lineage_survives_an_upgrade_a_recovery_and_a_downgrade(
-    topic, folder, tmp_path, capsys, request
-):
+def test_data_without_a_lineage_survives_an_upgrade_and_a_recovery(topic, folder, tmp_path, capsys, request):
     fast = {"remote.log.manager.task.interval.ms": "100", "log.retention.check.interval.ms": "100"}
     broker = BrokerProcess(tmp_path / "node", {"remote.log.storage.system.enable": "true", **folder, **fast})
     request.addfinalizer(broker.kill)
@@ -248,10 +246,6 @@ def test_data_without_a_lineage_survives_an_upgrade_a_recovery_and_a_downgrade(
     assert recover()["lineage_problem"] is None
     start(present)
     upload(b"c", b"abc")
-
-    start(former)
-    upload(b"d", b"abcd")
-    assert "may be outdated" in recover()["lineage_problem"]
 
 
 @pytest.mark.exhaustive

@@ -1,23 +1,21 @@
-"""Rolling upgrades: nodes of an earlier and of the current version in one cluster, on the same data directories.
+"""Rolling upgrades: nodes of the previous release and of this version in one cluster, on the same data directories.
 
-The earlier version is the last release by default. To test another one:
+To test another commit than the previous release:
 MILLSTREAM_UPGRADE_FROM=COMMIT scripts/test tests/cluster/...
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from support.faults.cluster_scenario import ClusterLoad, loaded
-from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import wait_until_all_in_sync
 from support.processes.former_version import (
     WITHOUT_DEFAULT_MIN_ISR,
-    former_refs,
+    former_ref,
     former_version,
     last_release,
     run_former,
@@ -27,34 +25,37 @@ from support.processes.raw_client import RawClient
 from support.waiting import wait_until
 
 from millstream import __version__
+from millstream.broker.cluster import write_first_features
 from millstream.broker.config import MIN_ISR
-from millstream.broker.metadata import METADATA_VERSION, NEWEST_LEVEL, RESOURCE_TOPIC
+from millstream.broker.metadata import METADATA_VERSION, RESOURCE_TOPIC
+from millstream.broker.releases import BASE_LEVEL
 from millstream.broker.tools.cli.app import run
-from millstream.protocol import ErrorCode
-from millstream.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
-from millstream.protocol.messages.cluster import FeatureUpdateKey, UpdateFeaturesRequest
+from millstream.protocol.messages.api_versions import ApiVersionsRequest
 from millstream.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 from millstream.protocol.messages.quorum import (
     DescribeQuorumRequest,
     DescribeQuorumRequestPartitionData,
     DescribeQuorumRequestTopicData,
 )
+from millstream.wal import OsFilesystem
 
 pytestmark = pytest.mark.exhaustive
 
 
-@pytest.fixture(params=former_refs())
-def former(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    return former_version(request.param, tmp_path / "former")
-
-
 @pytest.fixture
-def cluster(tmp_path: Path, former: Path) -> Iterator[ClusterProcess]:
-    """A cluster whose nodes all run the former version."""
+def former(tmp_path: Path) -> Path:
+    return former_version(former_ref(), tmp_path / "former")
+
+
+@pytest.fixture(params=[33, 35, 27])
+def cluster(request, tmp_path, former):
+    """A cluster at this metadata.version, whose nodes all run the former version."""
     cluster = ClusterProcess(tmp_path, settings={"log.segment.bytes": "1048576"})
     for node in cluster.nodes.values():
         node.source = former
+        write_first_features(OsFilesystem(), str(node.data_directory), {METADATA_VERSION: request.param})
     with cluster:
+        assert levels_of(cluster) == {request.param}
         yield cluster
 
 
@@ -68,56 +69,49 @@ def come_back(cluster: ClusterProcess, load: ClusterLoad, node_id: int, source: 
     load.progress()
 
 
-def features(node: BrokerProcess) -> ApiVersionsResponse:
-    with RawClient(node.bootstrap) as client:
-        request = ApiVersionsRequest(client_software_name="test", client_software_version="1")
-        response: ApiVersionsResponse = client.call(request, version=4)
-        return response
+def levels_of(cluster):
+    """The metadata.version according to each node."""
+    levels = set()
+    for node in cluster.nodes.values():
+        with RawClient(node.bootstrap) as client:
+            response = client.call(
+                ApiVersionsRequest(client_software_name="test", client_software_version="1"), version=4
+            )
+        levels |= {each.max_version_level for each in response.finalized_features if each.name == METADATA_VERSION}
+    return levels
 
 
-def level(node: BrokerProcess) -> int:
-    (found,) = [each for each in features(node).finalized_features if each.name == METADATA_VERSION]
-    return found.max_version_level
-
-
-def newest_level(node: BrokerProcess) -> int:
-    """The newest level that this node supports. 0 for versions without features."""
-    supported = features(node).supported_features
-    return max([each.max_version for each in supported if each.name == METADATA_VERSION], default=0)
-
-
-def raise_level(node: BrokerProcess, to: int) -> tuple[ErrorCode, str]:
-    update = FeatureUpdateKey(feature=METADATA_VERSION, max_version_level=to)
-    with RawClient(node.bootstrap) as client:
-        response = client.call(UpdateFeaturesRequest(feature_updates=[update]), version=2)
-    return ErrorCode(response.error_code), response.error_message or ""
-
-
-def levels_of_all(cluster: ClusterProcess) -> list[list[tuple[str, int]]]:
-    """The finalized levels according to each node. Empty for versions without features."""
-    return [
-        sorted((each.name, each.max_version_level) for each in features(node).finalized_features)
-        for node in cluster.nodes.values()
-    ]
-
-
-def test_no_acknowledged_record_is_lost_when_nodes_are_upgraded_one_by_one(cluster: ClusterProcess) -> None:
+def test_no_acknowledged_record_is_lost_when_nodes_are_upgraded_and_return_one_by_one(cluster, former):
     with loaded(cluster.bootstrap) as load:
-        for node_id, node in cluster.nodes.items():
-            load.progress()
-            assert node.stop() == 0, node.log_text()[-4000:]
-            come_back(cluster, load, node_id, None)
-            if newest_level(cluster.nodes[3]) < NEWEST_LEVEL:
-                refused, why = raise_level(cluster.nodes[1], NEWEST_LEVEL)
-                # The former controller may not support the request at all.
-                assert refused in (ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.UNSUPPORTED_VERSION), why
-        assert raise_level(cluster.nodes[2], NEWEST_LEVEL) == (ErrorCode.NONE, "")
-        assert level(cluster.nodes[2]) == NEWEST_LEVEL
-        # A restart reads the records that were written at the new level.
-        load.progress()
-        cluster.nodes[1].stop()
-        come_back(cluster, load, 1, None)
-        assert level(cluster.nodes[1]) == NEWEST_LEVEL
+        for source in (None, former):
+            for node_id, node in cluster.nodes.items():
+                assert node.stop() == 0, node.log_text()[-4000:]
+                come_back(cluster, load, node_id, source)
+            assert levels_of(cluster) == {BASE_LEVEL}
+    assert "runs only beside" not in cluster.log_text()
+
+
+def test_follower_of_the_metadata_log_returns_before_the_level_is_raised(cluster, former):
+    before, node_id = levels_of(cluster), controller_of(cluster) % 3 + 1
+    with loaded(cluster.bootstrap) as load:
+        for source in (None, former, None, former):
+            cluster.nodes[node_id].kill()
+            come_back(cluster, load, node_id, source)
+    assert levels_of(cluster) == before
+
+
+@pytest.mark.parametrize("cluster", [BASE_LEVEL], indirect=True)
+def test_node_of_the_previous_release_is_not_refused_when_it_hangs_or_restarts(cluster, former):
+    with loaded(cluster.bootstrap) as load:
+        assert cluster.nodes[1].stop() == 0
+        with cluster.paused(3):
+            cluster.nodes[1].source = None
+            cluster.nodes[1].start()
+        wait_until_all_in_sync(cluster, load.topic)
+        for node_id in (2, 3):
+            cluster.nodes[node_id].kill()
+            come_back(cluster, load, node_id, former)
+    assert "runs only beside" not in cluster.log_text()
 
 
 def minimums_of(cluster, topic):
@@ -203,7 +197,6 @@ def controller_of(cluster: ClusterProcess) -> int:
 
 
 def test_unfinished_upgrade_can_be_reverted(cluster: ClusterProcess, former: Path) -> None:
-    before = levels_of_all(cluster)
     with loaded(cluster.bootstrap) as load:
         for node_id in (3, 1):
             cluster.nodes[node_id].kill()
@@ -219,7 +212,6 @@ def test_unfinished_upgrade_can_be_reverted(cluster: ClusterProcess, former: Pat
         for node_id in (3, 1):
             cluster.nodes[node_id].stop()
             come_back(cluster, load, node_id, former)
-    assert levels_of_all(cluster) == before
 
 
 @pytest.mark.parametrize("order", [(1, 2, 3), (3, 2, 1)], ids=["controller first", "brokers first"])

@@ -15,14 +15,13 @@ from support.processes import confluent
 from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 from support.processes.confluent import consumer
-from support.processes.former_version import former_version
+from support.processes.former_version import former_version, last_release
 from support.processes.ports import free_ports
 from support.waiting import wait_until
 
 from millstream.protocol import ErrorCode
 
 DATA = "/var/lib/millstream"
-RELEASE_0_5_0 = "71a15fa6"
 ORDERS = [b"first order", b"second order", b"third order"]
 needs_openssl = pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl")
 
@@ -171,7 +170,7 @@ def test_quotas_are_set_and_deleted(tmp_path):
 
 @pytest.mark.exhaustive
 def test_rolling_upgrade_keeps_the_records(tmp_path):
-    cluster, former = ClusterProcess(tmp_path), former_version(RELEASE_0_5_0, tmp_path / "former")
+    cluster, former = ClusterProcess(tmp_path), former_version(last_release(), tmp_path / "former")
     for node in cluster.nodes.values():
         node.source = former
     with cluster, Page("upgrading.md", tmp_path, cluster.bootstrap) as page:
@@ -181,12 +180,11 @@ def test_rolling_upgrade_keeps_the_records(tmp_path):
             if node is cluster.nodes[3]:
                 held_back = page.shell("millstream features upgrade --execute")
                 assert held_back.returncode == 1
-                assert "node 3 runs an older release" in held_back.stdout
+                assert "node 3 runs an older release" in held_back.stdout + held_back.stderr
                 assert "node 3 runs an older release" in page.shell("millstream cluster health").stdout
             node.source = None
             node.restart()
         page.repeat("cluster health")
-        assert "but the brokers support" in cluster.nodes[3].log_text()
         page.run_through("features upgrade")
         wait_until(lambda: "upgrade" not in page.shell("millstream cluster health").stdout)
 

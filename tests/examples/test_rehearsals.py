@@ -14,7 +14,7 @@ import shutil
 
 import pytest
 from support.manual import settings_of
-from support.processes.former_version import former_refs, former_version
+from support.processes.former_version import former_ref, former_version
 from support.rehearsal.applications import DEAD_LETTERS, QUEUES
 from support.rehearsal.cluster import SHAPES
 from support.rehearsal.inventory import take_inventory
@@ -673,7 +673,7 @@ def exchange_node_3(site):
 
 @on_shapes(in_ci="one")
 def test_upgrade_and_downgrade_keep_everything(empty_site, tmp_path):
-    site, former = empty_site, former_version(former_refs()[0], tmp_path / "former")
+    site, former = empty_site, former_version(former_ref(), tmp_path / "former")
     for node in site.nodes.values():
         node.source = former
     site.fill()

@@ -161,7 +161,5 @@ def test_journal_keeps_the_entries_of_a_log_that_has_failed() -> None:
     assert first.refusal
 
     assert manager.checkpoint(1000) == 0
-    assert manager.begin_checkpoint(1000).sequence == 0, "below metadata.version 35"
-    manager.may_keep_entries = True
     checkpoint = manager.begin_checkpoint(1000)
     assert (checkpoint.sequence, checkpoint.kept_owners) == (1000, {first.topic_id + bytes(4)})

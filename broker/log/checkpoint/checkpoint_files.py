@@ -1,8 +1,8 @@
 """The checkpoint of a node: a few numbers for each log, which decide what a start skips and what it deletes.
 
 `logs-checkpoint` has all tables under one checksum, and is replaced atomically. Most tables also have a file of their
-own in Kafka's format, which is written first. A start relies on those only if `logs-checkpoint` is damaged or outdated,
-or does not exist because `metadata.version` still allows earlier releases. checkpoint_format.py has both formats.
+own in Kafka's format, which is written first. A start relies on those only if `logs-checkpoint` is damaged, outdated or
+missing. checkpoint_format.py has both formats.
 """
 
 from __future__ import annotations
@@ -123,8 +123,6 @@ class CheckpointFiles:
         self.cleaned_until: dict[TopicPartition, int] = {}
         self.epoch_checksums: dict[TopicPartition, int] = {}
         self.closed_sizes: dict[TopicPartition, int] = {}
-        # Whether the files that earlier releases do not know are written.
-        self.has_checksums = False
         # For each partition: the creation id (a random number that identifies one directory) of the directory to which
         # the checkpointed offsets and the journal's entries belong.
         self.creation_ids: dict[TopicIdPartition, int] = {}
@@ -214,7 +212,6 @@ class CheckpointFiles:
         path = f"{self.directory}/{ALL_TABLES}"
         if (data := disk.read_if_exists(path)) is None:
             return None
-        self.has_checksums = True
         try:
             return decode_tables(data, path)
         except CorruptionError as error:
@@ -222,9 +219,8 @@ class CheckpointFiles:
             return None
 
     def _write_all(self, disk: Disk) -> None:
-        if self.has_checksums:
-            tables = self._tables() | {CREATION_IDS: by_hex_id(self.creation_ids)}
-            disk.write_atomically(f"{self.directory}/{ALL_TABLES}", encode_tables(tables))
+        tables = self._tables() | {CREATION_IDS: by_hex_id(self.creation_ids)}
+        disk.write_atomically(f"{self.directory}/{ALL_TABLES}", encode_tables(tables))
 
     def set_closed_sizes(self, disk: Disk, sizes: Table) -> None:
         """Record the sizes of the logs at a clean shutdown. Durable after the next sync of the data directory."""

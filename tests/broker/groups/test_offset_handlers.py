@@ -145,6 +145,7 @@ def test_librdkafka_is_asked_to_repeat_its_fetch_while_the_coordinator_is_loadin
     node.call(commit_request(7, 0), 9)
     node.register(2)
     node.offsets.change(replicas=[1, 2], isr=[1, 2])
+    node.offsets.follower(2, node.log(node.offsets.topic).log_end_offset)  # so that it stays in sync
     node.send(commit_request(8, 0), 9)  # broker 2 does not fetch it
     node.offsets.change(leader=2)
     node.offsets.change(leader=1)

@@ -1,18 +1,6 @@
 """An unfinished upgrade is named, and a finished one is not."""
 
-from dataclasses import replace
-
 from millstream.broker.health.upgrade import upgrade_note
-from millstream.broker.metadata import EMPTY_IMAGE, METADATA_VERSION, BrokerRegistration
-from millstream.broker.node.upgrade_log import UpgradeLog
-
-
-def cluster(level, *newest):
-    brokers = {
-        node_id: BrokerRegistration(node_id, {}, features={METADATA_VERSION: (25, each)})
-        for node_id, each in enumerate(newest, 1)
-    }
-    return replace(EMPTY_IMAGE, brokers=brokers, features={METADATA_VERSION: level})
 
 
 def test_older_nodes_are_named():
@@ -30,16 +18,3 @@ def test_older_release_is_named_when_it_supports_the_same_level():
 
 def test_finished_upgrade_has_no_note():
     assert upgrade_note(34, {1: 34, 2: 34}) == upgrade_note(33, {1: 33}) == upgrade_note(34, {}) == ""
-
-
-def test_each_stage_is_logged_once(caplog):
-    log = UpgradeLog()
-
-    for image in (cluster(32, 34, 32, 32), cluster(32, 34, 34, 32), cluster(32, 34, 34, 34), cluster(34, 34, 34, 34)):
-        log.check(image)
-        log.check(image)
-
-    mixed, ready = caplog.messages
-    assert "nodes 2, 3 run an older release" in mixed
-    assert "metadata.version is 32, but the brokers support 34" in ready
-    assert "millstream features upgrade --execute" in ready

@@ -8,7 +8,7 @@ import os
 import pytest
 from simulation import SimulatedFilesystem
 from support.log.batches import NOW_MS, batch, keyed_batch
-from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
+from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk, remove_checked_files
 from support.processes.data_node import DataNode
 from support.processes.metadata_node import MetadataNode
 
@@ -39,25 +39,11 @@ def filled(*, has_checksums=True):
     return on_disk
 
 
-def test_new_files_are_not_written_while_an_earlier_release_may_return():
-    on_disk = filled(has_checksums=False)
-    on_disk.restart()
-    assert not [path for _, path in on_disk.disk.trace if ALL_TABLES in path or path.endswith(".summary")]
-
-
-def test_checkpoint_with_a_checksum_stays_current_when_the_metadata_version_is_not_known_yet():
-    on_disk = filled()
-    on_disk.has_checksums = False
-    on_disk.restart()
-    on_disk.log.advance_log_start(7)
-    on_disk.restart()
-    assert on_disk.log.log_start_offset == 7
-
-
 def test_start_keeps_the_segments_when_a_log_start_offset_without_a_checksum_is_wrong():
     on_disk = filled(has_checksums=False)
     on_disk.log.advance_log_start(10)
     on_disk.logs.close()
+    on_disk.disk.remove(f"{DIRECTORY}/{ALL_TABLES}")
     path = f"{DIRECTORY}/log-start-offset-checkpoint"
     on_disk.disk.content(path)[-3:] = b"90\n"
     logs = LogManager(on_disk.disk, DIRECTORY)
@@ -138,6 +124,7 @@ def test_retention_checks_the_batches_when_only_the_time_index_has_the_age(has_y
         before.run_loop()
         before.services.logs.close()
         del before.disk.content(partition.log.active.time_index.path)[TIME_ENTRY.size :]
+        remove_checked_files(before.disk, before.services.logs.data_directory)
         node = DataNode(metadata, filesystem=before.disk, has_journal=False)
         log = node.partitions.find(TOPIC, 0).log
         assert log.active.max_timestamp == 1000
@@ -222,7 +209,6 @@ def test_no_flipped_bit_changes_the_identity_of_a_partition():
 def test_high_watermarks_are_not_used_when_any_bit_is_flipped():
     disk = LogOnDisk().disk
     checkpoint = HighWatermarkCheckpoint(disk, DIRECTORY)
-    checkpoint.has_checksum = True
     checkpoint.write({(TOPIC_ID, 0): 1000})
     assert HighWatermarkCheckpoint(disk, DIRECTORY).read() == {(TOPIC_ID, 0): 1000}
     content = disk.content(f"{DIRECTORY}/{HIGH_WATERMARKS}")

@@ -94,7 +94,7 @@ def test_checkpoint_keeps_the_journal_when_a_log_fails_between_two_steps() -> No
     assert logs[1].refusal
     checkpoint = finish(steps)
     checkpoint.run()
-    assert checkpoint.sequence == 0
+    assert checkpoint.kept_owners == {logs[1].topic_id + logs[1].partition.to_bytes(4)}
     assert [log.recovery_point for log in logs] == [1, 0, 1]
 
 

@@ -419,7 +419,7 @@ def test_swap_leaves_a_new_topic_alone_when_its_log_is_deleted_meanwhile(steps: 
     assert not run_blocking(on_disk.cleaner.swap(written_compaction(on_disk)), create_again)
 
     assert everything(on_disk.log) == [(0, b"new", b"topic")]
-    assert not on_disk.logs.files.cleaned_until and not on_disk.logs.need_journal
+    assert not on_disk.logs.files.cleaned_until and not on_disk.logs.begin_checkpoint(0).kept_owners
     assert not [record for record in caplog.records if record.levelno >= logging.ERROR]
 
 

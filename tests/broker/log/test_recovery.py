@@ -130,6 +130,7 @@ def test_journal_keeps_entries_that_could_not_be_replayed_on_a_full_disk() -> No
     logs.load_all()
     logs.replay(on_disk.entries)
     assert ("orders", 0) in logs.offline
+    on_disk.disk.capacity_bytes = 1 << 20  # the files of a checkpoint need space
     kept_from = logs.checkpoint(len(on_disk.entries) + 1)
     on_disk.disk = on_disk.disk.kill()
     on_disk.entries = [entry for entry in on_disk.entries if entry.sequence >= kept_from]

@@ -39,7 +39,6 @@ def killed_after_truncations(flush):
     """A checkpoint has followed the truncations, but the journal still has them."""
     disk = SimulatedFilesystem(seed=1)
     storage = opened(disk, flush)
-    storage.logs.use_checksums()
     logs = [storage.logs.get_or_create("t", TOPIC_ID, index, config=LogConfig()) for index in range(len(EXPECTED))]
 
     def journal(kind, *parts):

@@ -13,14 +13,17 @@ import pytest
 from support.network.certificates import Identity, write_key_store
 from support.processes.ports import free_ports
 
+from millstream import __version__
 from millstream.broker.event_loop.slices import Slices
-from millstream.broker.network import PeerConnection, PeerRefused, PeerUnreachable
+from millstream.broker.network import PeerConnection, PeerRefused, PeerTooOld, PeerUnreachable
+from millstream.broker.releases import PREVIOUS_RELEASE
 from millstream.broker.security.client import ClientSecurity
 from millstream.protocol import ErrorCode, encode
 from millstream.protocol.api_keys import ApiKey, PrivateApiKey
 from millstream.protocol.framing import frame
 from millstream.protocol.headers import decode_request_header, response_header
 from millstream.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse, SupportedFeatureKey
+from millstream.protocol.messages.cluster import RELEASE_TAG
 from millstream.protocol.messages.committed_offsets import (
     OffsetFetchRequest,
     OffsetFetchResponse,
@@ -40,7 +43,7 @@ def supporting(**ranges: tuple[int, int]) -> ApiVersionsResponse:
     keys = {**ApiKey.__members__, **PrivateApiKey.__members__}
     return ApiVersionsResponse(
         api_keys=[ApiVersion(api_key=keys[n], min_version=low, max_version=high) for n, (low, high) in ranges.items()],
-        supported_features=[SupportedFeatureKey(name="metadata.version", min_version=25, max_version=26)],
+        supported_features=[SupportedFeatureKey(name="metadata.version", min_version=25, max_version=35)],
     )
 
 
@@ -373,7 +376,46 @@ def test_features_of_the_node_are_known_while_connected() -> None:
         assert nodes.peer.versions is None
         await nodes.peer.connect()
         assert nodes.peer.versions is not None
-        assert nodes.peer.versions.features == {"metadata.version": (25, 26)}
+        assert nodes.peer.versions.features == {"metadata.version": (25, 35)}
+
+    run_scenario(scenario)
+
+
+@pytest.mark.parametrize(
+    ("releases", "level", "refusal"),
+    [
+        (f"{__version__} {PREVIOUS_RELEASE}", 35, None),
+        (f"99.0.0-dev {__version__}", 36, None),
+        ("", 35, None),
+        ("", 34, "the node at .* runs a release before 0.8.0, but .* Stop all nodes of older releases"),
+        ("0.11.0 0.10.0", 35, "runs 0.11.0, but"),
+        (f"{PREVIOUS_RELEASE}-dev 0.11.0", 35, "-dev, but"),
+        ("99.0.0 98.0.0", 36, f"this node runs {__version__}, but 99.0.0 runs only beside 98.0.0 or later"),
+    ],
+)
+def test_node_connects_only_to_a_neighbouring_release(releases, level, refusal):
+    async def scenario(nodes):
+        nodes.other.supports = supports = supporting()
+        supports.supported_features[0].max_version = level
+        supports.unknown_tagged_fields = [(RELEASE_TAG, releases.encode())] if releases else None
+        with pytest.raises(PeerTooOld, match=refusal) if refusal else nullcontext():
+            await nodes.peer.connect()
+        assert nodes.peer.is_connected == (refusal is None)
+
+    run_scenario(scenario)
+
+
+def test_broker_that_ends_before_it_names_its_release_is_not_taken_for_too_old():
+    async def scenario(nodes):
+        nodes.other.supports = supporting(FETCH=(4, 17), DESCRIBE_CLUSTER=(0, 2))
+        connecting = asyncio.create_task(nodes.peer.connect())
+        await nodes.other.wait_for(1)
+
+        await nodes.other.close_connections()
+
+        with pytest.raises(PeerUnreachable) as failure:
+            await connecting
+        assert not isinstance(failure.value, PeerTooOld)
 
     run_scenario(scenario)
 

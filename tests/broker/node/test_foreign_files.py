@@ -57,7 +57,7 @@ def start(data, flush="commit"):
 
 def stop(storage):
     remove_paths(OsFilesystem(), storage.logs.take_deleted(NOW_MS, at_once=True))
-    assert not storage.logs.need_journal
+    assert not storage.logs.offline
     storage.logs.close()
     storage.journal.close()
 

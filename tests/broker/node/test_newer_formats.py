@@ -24,15 +24,14 @@ CHECKPOINTS = [
 ]
 
 
-def stopped(*, has_checksums=True):
-    node = LogOnDisk(has_checksums=has_checksums)
+def stopped():
+    node = LogOnDisk()
     for _ in range(5):
         node.append(batch(b"value"))
     node.log.advance_log_start(2)
     node.logs.close()
     node.entries.clear()
     high_watermarks = HighWatermarkCheckpoint(node.disk, DIRECTORY)
-    high_watermarks.has_checksum = has_checksums
     high_watermarks.write({(TOPIC_ID, 0): 5})
     return node
 
@@ -89,7 +88,8 @@ def test_newer_partition_metadata_with_valid_checksums_is_refused():
 
 
 def test_higher_version_is_refused_when_no_checksum_shows_that_it_is_damaged():
-    node = stopped(has_checksums=False)
+    node = stopped()
+    node.disk.remove(f"{DIRECTORY}/logs-checkpoint")
     content(node, "log-start-offset-checkpoint")[0] ^= 1
 
     with pytest.raises(WrongDirectory, match="has format 1"):

@@ -206,7 +206,7 @@ def test_journal_does_not_wait_for_an_offline_replica_that_was_deleted_or_moved(
     disk.remove(on_disk.log.active.log_path)
     logs = LogManager(disk, on_disk.logs.data_directory)
     logs.load_all()
-    logs.replay([])
+    logs.replay(on_disk.entries)
     with MetadataNode() as node:
         other = NODE_ID + 1
         node.propose(registration(other))

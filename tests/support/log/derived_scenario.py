@@ -20,7 +20,7 @@ from millstream.broker.log import LogCleaner, LogConfig, LogManager, apply_reten
 from millstream.protocol.records import ControlType, Record, build_batch, end_transaction_marker
 from millstream.wal import Journal, JournalLimits
 from support.log.batches import NOW_MS
-from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, append_entry, run_blocking
+from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, append_entry, remove_checked_files, run_blocking
 
 LIMITS = JournalLimits(commit_bytes_max=40_000, commit_entries_max=32, segment_bytes=49_152, spare_segments_max=1)
 RETENTION_MS = 400
@@ -65,6 +65,8 @@ class DerivedScenario:
             self.disk = self.disk.power_loss() if self.rng.random() < 0.6 else self.disk.kill()
 
     def open(self) -> None:
+        if not self.has_checksums:
+            remove_checked_files(self.disk, DIRECTORY)
         self.logs = LogManager(
             self.disk,
             DIRECTORY,
@@ -75,8 +77,6 @@ class DerivedScenario:
         self.logs.find_synced(self.journal)
         self.logs.load_all()
         self.logs.replay_journal(self.journal)
-        if self.has_checksums:
-            self.logs.use_checksums()
 
     def start(self) -> None:
         self.open()
@@ -244,7 +244,7 @@ class DerivedScenario:
 
 
 def run_derived_seed(seed: int, *, lives: int = 6, operations_max: int = 200) -> int:
-    """Run one scenario, and return the number of crashes. Some begin with the files of earlier releases."""
+    """Run one scenario, and return the number of crashes. Some begin with files without checksums."""
     scenario = DerivedScenario(seed, has_checksums=seed % 3 > 0)
     for _ in range(lives):
         scenario.live(operations_max)

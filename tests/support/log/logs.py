@@ -51,6 +51,17 @@ def run_blocking(steps: WorkerSteps[T], meanwhile: Callable[[], object] = lambda
         return result
 
 
+def remove_checked_files(disk, directory):
+    """Make it a directory of a metadata.version below 34, which has no `logs-checkpoint` and no summaries."""
+    for name in disk.list(directory) if disk.exists(directory) else ():
+        path = f"{directory}/{name}"
+        if name == "logs-checkpoint" or name.endswith(".summary"):
+            disk.remove(path)
+            disk.sync_directory(directory)
+        elif name.rpartition("-")[2].isdecimal():
+            remove_checked_files(disk, path)
+
+
 class LogOnDisk:
     """`log` is partition 0 of one topic. `entries` is its journal."""
 
@@ -80,8 +91,8 @@ class LogOnDisk:
             open_files_max=self.open_files_max,
             new_creation_id=self._creation_ids.__next__,
         )
-        if self.has_checksums:
-            self.logs.use_checksums()
+        if not self.has_checksums:
+            remove_checked_files(self.disk, DIRECTORY)
         self.logs.load_all()
         self.logs.replay(self.entries)
         self.log: PartitionLog = self.logs.get_or_create(TOPIC, TOPIC_ID, 0, config=self.config)

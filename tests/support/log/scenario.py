@@ -118,8 +118,6 @@ class LogScenario:
         self.journal = journal or Journal.open(self.disk, path, LIMITS)
         self.logs.replay_journal(self.journal)
         self.logs.journal_returned(self.journal)
-        if self.crashes > 1:  # before that, as while metadata.version allows earlier releases
-            self.logs.use_checksums()
         self.check()
 
     def stop(self) -> None:

@@ -32,16 +32,24 @@ WITHOUT_APPLIED_SETUP = "91b0845d"
 WITHOUT_DEFAULT_MIN_ISR = "91b0845d"
 
 
-def former_refs() -> list[str]:
-    """The versions to test against, at least one."""
-    return [os.environ.get("MILLSTREAM_UPGRADE_FROM") or last_release()]
+def former_ref() -> str:
+    """The version to test against."""
+    return os.environ.get("MILLSTREAM_UPGRADE_FROM") or last_release()
+
+
+def releases() -> list[tuple[str, str]]:
+    """The version and the commit of each release before the present version, oldest first."""
+    lines = (PROJECT / "scripts" / "releases.txt").read_text().splitlines()
+    listed = [line.split() for line in lines if not line.startswith("#")]
+    return [(version, commit[:8]) for version, commit in listed if version != __version__]
 
 
 def last_release() -> str:
-    """The commit of the last release before the present version."""
-    lines = (PROJECT / "scripts" / "releases.txt").read_text().splitlines()
-    releases = [line.split() for line in lines if not line.startswith("#")]
-    return [commit[:8] for version, commit in releases if version != __version__][-1]
+    return releases()[-1][1]
+
+
+def commit_of(version: str) -> str:
+    return dict(releases())[version]
 
 
 def former_version(ref: str, directory: Path) -> Path:

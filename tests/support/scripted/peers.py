@@ -9,10 +9,12 @@ from functools import partial
 from simulation.machines.broker import records_in
 from simulation.machines.cluster import CLIENT_PORT
 
+from millstream import __version__
 from millstream.protocol import replica_window
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages import fetch
 from millstream.protocol.messages.api_versions import ApiVersion, ApiVersionsRequest, ApiVersionsResponse
+from millstream.protocol.messages.cluster import RELEASE_TAG
 from support.log.batches import batch
 from support.scripted.wire import API_KEYS, Served
 
@@ -179,4 +181,5 @@ class _Session:
 
 
 def _all_versions(request):
-    return ApiVersionsResponse(api_keys=[ApiVersion(api_key=key, max_version=FETCH_VERSION) for key in API_KEYS])
+    keys = [ApiVersion(api_key=key, max_version=FETCH_VERSION) for key in API_KEYS]
+    return ApiVersionsResponse(api_keys=keys, unknown_tagged_fields=[(RELEASE_TAG, __version__.encode())])

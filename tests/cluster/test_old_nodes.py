@@ -1,0 +1,102 @@
+"""A node refuses nodes that are older than the previous release, and names them."""
+
+import re
+
+import pytest
+from support.processes.cluster_process import ClusterProcess
+from support.processes.confluent import deliver, producer, read_partition
+from support.processes.former_version import commit_of, former_version
+from support.processes.raw_client import RawClient
+from support.waiting import wait_until
+
+from millstream.broker.tools.cli.app import run
+from millstream.protocol.messages.metadata import MetadataRequest
+
+pytestmark = [pytest.mark.exhaustive, pytest.mark.parametrize("release", ["0.11.0", "0.8.0", "0.7.0", "0.5.0"])]
+
+REFUSAL = r"node {} runs (?:{}|a release before 0.8.0), but .* Stop all nodes of older releases, upgrade them"
+
+
+@pytest.fixture
+def cluster(tmp_path, release):
+    """Its nodes run the old release, and have not started."""
+    cluster, former = ClusterProcess(tmp_path), former_version(commit_of(release), tmp_path / "former")
+    for node in cluster.nodes.values():
+        node.source = former
+    return cluster
+
+
+def files_of(node):
+    paths = (path for path in node.data_directory.rglob("*") if path.is_file())
+    return {path: (path.stat().st_size, path.stat().st_mtime_ns) for path in paths}
+
+
+def brokers_of(node):
+    with RawClient(node.bootstrap) as client:
+        return {each.node_id for each in client.call(MetadataRequest(topics=[]), version=9).brokers}
+
+
+def test_upgraded_node_changes_nothing_while_old_nodes_run(cluster, release):
+    with cluster:
+        node = cluster.nodes[1]
+        assert node.stop() == 0
+        former, node.source, before = node.source, None, files_of(node)
+
+        assert node.begin().wait(60) != 0
+
+        assert re.search(REFUSAL.format(2, release), node.log_text())
+        assert files_of(node) == before
+        node.kill()
+        node.source = former
+        node.start()
+
+
+@pytest.mark.parametrize("is_voter", [True, False], ids=["voter", "broker"])
+def test_forgotten_node_is_refused_until_it_is_upgraded(cluster, release, is_voter):
+    first, second, forgotten = cluster.nodes.values()
+    if not is_voter:
+        forgotten.settings |= {"process.roles": "broker", "listeners": f"PLAINTEXT://{forgotten.bootstrap}"}
+        for node in cluster.nodes.values():
+            node.settings["controller.quorum.voters"] = node.settings["controller.quorum.voters"].rpartition(",")[0]
+    with cluster:
+        assert run(["topics", "create", "orders", "-b", cluster.bootstrap]) == 0
+        deliver(producer(cluster.bootstrap), "orders", [{"value": b"old"}])
+        assert forgotten.stop() == 0
+        cluster.stop()
+        first.source = second.source = None
+        first.begin()
+        second.start()
+
+        forgotten.begin()
+
+        wait_until(lambda: re.search(REFUSAL.format(3, release), first.log_text() + second.log_text()))
+        wait_until(lambda: brokers_of(second) == {1, 2})
+        deliver(producer(second.bootstrap), "orders", [{"value": b"new"}])
+        first.restart()
+        forgotten.kill()
+        forgotten.source = None
+        forgotten.start()
+        cluster.wait_until_joined()
+        assert [each.value() for each in read_partition(forgotten.bootstrap, "orders")] == [b"old", b"new"]
+
+
+def test_old_node_with_the_longest_metadata_log_is_refused(cluster, release):
+    """It is the only node that can become the active controller."""
+    first, second, forgotten = cluster.nodes.values()
+    with cluster:
+        assert first.stop() == 0
+        assert run(["topics", "create", "orders", "--replication-factor", "2", "-b", forgotten.bootstrap]) == 0
+        second.kill()
+        forgotten.kill()
+        first.source = None
+        first.begin()
+        wait_until(lambda: "could not connect to node 3" in first.log_text().rpartition("stopped")[2])
+
+        forgotten.begin()
+
+        wait_until(lambda: re.search(REFUSAL.format(3, release), first.log_text()))
+        forgotten.kill()
+        second.source = forgotten.source = None
+        second.begin()
+        forgotten.start()
+        assert run(["topics", "describe", "orders", "-b", forgotten.bootstrap]) == 0
