@@ -8,7 +8,6 @@ that of a topic's first records, see `extensions/setup/first_records.py`.
 """
 
 # --- resource names of the brokers' config records ---
-# The releases before each of these never read its name.
 
 # The static settings that nodes have published, by node id. See `metadata/node_settings.py`.
 NODE_SETTINGS_RESOURCE = "static"
@@ -20,16 +19,16 @@ END_KEY_PREFIX = "end."
 # `millstream recover` has made the cluster whose id is under this key.
 REBUILT_RESOURCE = "rebuilt"
 REBUILT_KEY = "cluster.id"
-# Broker settings that earlier releases would fail on are stored under "1+" instead of "1", or "+" for all brokers.
+# Some broker settings are stored under "1+" instead of "1", or "+" for all brokers.
 APART_SUFFIX = "+"
 
 # --- values of config records ---
 
-# Begins a cluster-wide min.insync.replicas that nodes have set, not an operator. Every release reads "+2" as 2.
+# Begins a cluster-wide min.insync.replicas that nodes have set, not an operator. "+2" means 2.
 AUTOMATIC = "+"
 
 # --- values of `PartitionImage.last_directory` ---
-# Older releases read them as directory ids. No directory has such an id, so they elect no leader for the partition.
+# No directory has such an id.
 
 # The last in-sync replica has lost records, although its broker has the same directory as before.
 FILES_LOST = b"\xff" * 16
@@ -40,14 +39,14 @@ POWER_FAILURE_PREFIX = b"\xfd" * 8
 
 # --- `RemoteSegment.writer`, which also begins the name of an object ---
 
-# The writer is `owner * WRITER_EPOCHS + leader_epoch`. Releases up to 0.7.0 take all of it for the epoch.
+# The writer is `owner * WRITER_EPOCHS + leader_epoch`.
 WRITER_EPOCHS = 10**10
-# The owner of segments that releases up to 0.7.0 have uploaded.
+# The owner of segments whose writer is only a leader epoch.
 NO_OWNER = 0
 
 # --- files ---
 
 # Follows the process id in `.lock`. Its empty second line says that the node renews `object-lineage`.
 LOCK_ENDING = b"\n\n"
-# That of releases up to 0.10.0, which do not.
+# That of a node which did not renew it.
 LOCK_ENDING_WITHOUT_LINEAGE = b"\n"

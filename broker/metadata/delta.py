@@ -231,7 +231,7 @@ class MetadataDelta:
             requester=record.requester,
             renewers=tuple(record.renewers),
             issued_ms=record.issued_ms,
-            # Limit the times to 64 bits. Older versions stored larger ones, which do not fit into a response.
+            # Limit the times to 64 bits. Stored ones may be larger, and would not fit into a response.
             expires_ms=min(record.expires_ms, LONG_MAX),
             max_ms=min(record.max_ms, LONG_MAX),
         )

@@ -4,8 +4,7 @@ The name of an object has the number of the cluster that uploaded it. A copy of 
 objects in its metadata become inherited: it reads them, and deletes them only after a hand-over.
 
 A copy has the same bytes as its original, so only its surroundings tell them apart. The metadata has the `Place` of
-each controller for that. All of this is in config records under a resource name that earlier releases never read, so
-it needs no metadata.version:
+each controller for that. All of this is in config records under a resource name of its own:
 
 | key | value |
 |---|---|

@@ -1,7 +1,7 @@
 """Marks a cluster that `millstream recover` has made, and the time of the last restore or recovery.
 
 A recovered cluster has one node at first, but the settings of the former cluster. Its mark is a config record under a
-resource name that earlier releases never read, so it needs no metadata.version. The time is a broker setting.
+resource name of its own. The time is a broker setting.
 """
 
 from __future__ import annotations

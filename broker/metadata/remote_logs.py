@@ -86,10 +86,7 @@ class RemoteSegment(msgspec.Struct, frozen=True, array_like=True):
 
 
 def writer_of(owner: int, leader_epoch: int) -> int:
-    """The number that begins the name of an object: the digits of its owner, then ten for the leader epoch.
-
-    Releases up to 0.7.0 take all of it for the epoch. So they read these objects, but their clean-up leaves them alone:
-    it matches exactly ten digits."""
+    """The number that begins the name of an object: the digits of its owner, then ten for the leader epoch."""
     return owner * WRITER_EPOCHS + leader_epoch
 
 

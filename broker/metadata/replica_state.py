@@ -32,8 +32,7 @@ class ReplicaState(IntEnum):
     # The replica has committed records that its leader lacks.
     AHEAD_OF_LEADER = 3
     # The replica's files are damaged or incomplete, and its node does not open them until an operator has acted.
-    # Controllers of earlier versions ignore this state, so it is only reported when the metadata does not count on the
-    # replica.
+    # It is only reported when the metadata does not count on the replica.
     OFFLINE = 4
     # The replica had records, but its directory is missing. Only reported after a power failure, where LOST_RECORDS
     # means that the log has lost its end.
@@ -63,7 +62,7 @@ ReplicaReports = Mapping[tuple[bytes, int], ReplicaReport]
 def power_failure_mark(metadata_offset: int) -> bytes:
     """A special value of `PartitionImage.last_directory`: the last in-sync replica has lost its page cache.
 
-    Its metadata log then ended at `metadata_offset`. Older releases read the value as a directory id, and wait."""
+    Its metadata log then ended at `metadata_offset`."""
     return POWER_FAILURE_PREFIX + metadata_offset.to_bytes(8, signed=True)
 
 

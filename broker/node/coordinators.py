@@ -174,9 +174,7 @@ class Coordinators:
         return self._core.publisher.image.resource_configs(RESOURCE_GROUP, group_id)
 
     def _configs_of_share_group(self, group_id: str) -> Mapping[str, str]:
-        """The settings of a share group. Its dead letter queue is left out while share.version is too low for it.
-
-        Nodes of older releases cannot read the state of a record that waits to be written to a dead letter queue."""
+        """The settings of a share group. Its dead letter queue is left out while share.version is too low for it."""
         from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE
 
         configs = self._configs_of_group(group_id)

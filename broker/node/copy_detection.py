@@ -39,7 +39,7 @@ RETRY_S = 1.0
 
 
 class CopyDetection:
-    """`is_restored`: this is the first start after a restore. Backups of earlier releases have no recorded place."""
+    """`is_restored`: this is the first start after a restore. A backup may have no recorded place."""
 
     def __init__(
         self,
@@ -89,7 +89,7 @@ class CopyDetection:
                 self._controller.proposals.submit([*records, place_record(node_id, self._place)])
 
     def _is_copy(self, image: MetadataImage) -> bool:
-        """Releases up to 0.7.0 record no place. Their addresses decide, or else files that are newer than uploads."""
+        """Without a recorded place, the addresses decide, or else files that are newer than uploads."""
         config = self._config
         if (former := place_of(image, config.node_id)) is not None:
             return self._place.is_copy_of(former)

@@ -60,7 +60,7 @@ class WholeLog:
             return is_short
         last_epoch = log.leader_epochs.epoch_of(log.log_end_offset - 1)
         if not remote.segments:
-            # Up to 0.7.0, an unclean leader wrote new records at the offsets of expired ones.
+            # A stored log may have new records of an unclean leader at the offsets of expired ones.
             return is_short and not 0 < unclean_leader_epoch <= last_epoch
         if last_epoch > remote.segments[-1].leader_epoch:
             return False

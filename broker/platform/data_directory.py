@@ -1,6 +1,6 @@
 """Locks the data directory for one process, and reports its free space.
 
-.lock           held by the node that uses the directory. It has the process id, and after 0.10.0 an empty line
+.lock           held by the node that uses the directory. It has the process id, and an empty line (`stored_marks.py`)
 .backup.lock    held by a backup while it copies files, or by the node while it replaces or deletes some
 .claim          in the Docker image, identifies the node that took this directory in place of its `log.dirs`
 """
@@ -92,7 +92,7 @@ class DirectoryLock:
 
 
 def was_claimed_without_lineage(directory: str) -> bool:
-    """Whether a release up to 0.10.0 was the last to use the directory. It does not renew `object-lineage`."""
+    """Whether the last node in this directory did not renew `object-lineage`."""
     lock = Path(directory, LOCK_FILE)
     return lock.exists() and re.fullmatch(b"[0-9]+" + LOCK_ENDING_WITHOUT_LINEAGE, lock.read_bytes()) is not None
 

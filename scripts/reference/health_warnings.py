@@ -87,8 +87,7 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     ),
     Kind.JOURNAL_NOT_TRIMMED: (
         "The node cannot trim its write-ahead log (journal), which therefore grows until the disk is full.",
-        "Fix the cause, which is in the node's log. Either the node cannot write its partitions' files (a checkpoint "
-        "fails), or a replica is offline or has failed.",
+        "Fix the cause, which is in the node's log: the node cannot write or sync its partitions' files.",
     ),
     Kind.COMPACTION_BEHIND: (
         "Compacted logs grow. Their compaction has failed, or they have been due for 20 times "

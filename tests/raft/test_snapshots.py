@@ -262,7 +262,7 @@ class TestReceiving:
     def test_follower_stops_when_the_leader_has_compacted_another_committed_entry(
         self, terms: tuple[tuple[int, int], ...]
     ) -> None:
-        """Most voters run on old copies of their disks. Former versions took the snapshot."""
+        """Most voters run on old copies of their disks."""
         follower = Member(2, TWO, 1, 1, 2, committed=3)
         snapshot = whole(11, 11)
         snapshot.metadata = replace(snapshot.metadata, terms=terms)

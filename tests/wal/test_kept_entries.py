@@ -132,7 +132,7 @@ def test_kept_file_is_rewritten_only_to_drop_entries_and_only_with_room():
     assert (journal.trim(100, AB), journal.lacks_room_to_trim) == (1, False)
 
 
-def test_kept_file_has_the_format_of_earlier_releases():
+def test_kept_file_has_the_released_format():
     filled(disk := SimulatedFilesystem()).trim(10, A)
 
     assert read_checked(disk, f"journal/{1:020}.kept") == (1).to_bytes(8) + b"\x01" + (2).to_bytes(4) + b"a0"

@@ -102,7 +102,7 @@ def test_nothing_more_is_acknowledged_when_the_data_cannot_be_synced() -> None:
 
 
 def test_the_newer_format_ends_one_segment_after_the_last_such_entry() -> None:
-    """Earlier versions refuse the newer format. They would skip the entries, and replay older ones over newer data."""
+    """A reader without references refuses it. It would skip the entries, and replay older ones over newer data."""
     disk = SimulatedFilesystem()
     journal = Journal.open(disk, "journal", TINY)
     assert not journal.has_references

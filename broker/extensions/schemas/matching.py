@@ -45,7 +45,7 @@ def find_in_context(
 ) -> StoredSchema | None:
     """A schema of any subject in the context whose id and text the new version `schema` must share.
 
-    Its text can be in another layout, if it was imported or an earlier release has stored it."""
+    Its text can be in another layout, for example if it was imported."""
     context = context_of(schema.subject)
     for digest in _digests(schema, parsed):
         if (known := state.id_of(context, digest)) is not None:

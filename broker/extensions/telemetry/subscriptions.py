@@ -64,7 +64,7 @@ def subscriptions_of(image: MetadataImage) -> list[Subscription]:
         if kind == ResourceType.CLIENT_METRICS:
             try:
                 subscriptions.append(_subscription(name, values))
-            except KafkaError as error:  # earlier releases stored patterns of any size
+            except KafkaError as error:  # a stored pattern may be above the limit
                 logger.warning("the client metrics subscription %s is ignored: %s", name, error.message)
     return subscriptions
 

@@ -12,11 +12,11 @@ Every payload begins with the partition (big-endian):
      LOG_START   int64 offset: records before it were deleted
      REMOVED     nothing: the partition was deleted
      RESTARTED   int64 offset: all records are dropped and the log continues here; durable before that happens
-                uint64 creation id of the log's directory (earlier versions do not write it)
+                uint64 creation id of the log's directory (may be missing)
      CONTINUED   the same, then `EarlierRecords`: what the log knows of the records before the offset (KIP-405)
      SYNCED      int64 log end offset, int64 log start offset, uint64 creation id of the log's directory: the segments
                 have all records between them, see synced_entries.py
-                pairs of int32 leader epoch and int64 start offset (earlier versions neither write nor read them)
+                pairs of int32 leader epoch and int64 start offset (may be missing)
 
 APPEND has the previous log end offset because batches may leave gaps, for example on a follower of a compacted log. The
 base offset of the first batch cannot distinguish such a gap from missing records.

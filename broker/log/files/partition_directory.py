@@ -5,7 +5,7 @@
     creation_id: a random number
     checksums: the CRC-32C of each other line. An operator may remove creation_id, so the file has none as a whole
 
-Kafka does not have the last two lines, and files of earlier versions may lack them.
+Kafka does not have the last two lines, and a file may lack them.
 
 The creation id tells apart the directories that one replica had. If a directory was missing and is put back later, the
 journal and the checkpoint files describe the one that replaced it meanwhile. See replay.py.
@@ -36,7 +36,7 @@ logger = logging.getLogger(__name__)
 DELETE_SUFFIX = "-delete"
 STRAY_SUFFIX = "-stray"
 NAME_BYTES_MAX = 255
-# Stands for a missing creation id: earlier versions did not write this random number into `partition.metadata`.
+# Stands for a missing creation id: `partition.metadata` may lack this random number.
 UNKNOWN_CREATION = 0
 
 
@@ -66,7 +66,6 @@ def encode_metadata(topic_id: bytes, creation_id: int = UNKNOWN_CREATION) -> byt
     lines = [b"version: 0", b"topic_id: " + urlsafe_b64encode(topic_id).rstrip(b"=")]
     if creation_id:
         lines.append(b"creation_id: %d" % creation_id)
-    # This line must be the last: after a downgrade, the recovery of earlier versions overwrites the others in place.
     lines.append(b"checksums: " + b" ".join(map(_checksum, lines)))
     return b"\n".join([*lines, b""])
 

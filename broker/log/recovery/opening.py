@@ -363,7 +363,7 @@ class LogOpening:
     def _returned(self, replay: LogReplay) -> None:
         """Record a directory that an operator has put back, and give it a creation id if it has none.
 
-        From now on, journal entries must be able to refer to it. Earlier versions wrote no creation id."""
+        From now on, journal entries must be able to refer to it. A directory may have no creation id."""
         log = replay.log
         self.put_back.add((log.topic_id, log.partition))
         try:

@@ -95,7 +95,7 @@ class LogReplay:
 
     def note_directory(self, entry: LogEntry) -> None:
         """If the entry has a directory's creation id, remember that it and later entries belong to that directory."""
-        if entry.creation_id or entry.kind == RESTARTED:  # earlier releases write RESTARTED without a creation id
+        if entry.creation_id or entry.kind == RESTARTED:  # RESTARTED may have no creation id
             self.described = entry.creation_id
 
     def apply(self, entry: LogEntry) -> bool:

@@ -6,7 +6,7 @@ A wrong entry shows aborted records or hides committed ones, and compaction make
 |---|---|
 | that the segment's summary covers | its checksum |
 | after those, or of a small segment without a summary | the abort markers in the batches |
-| of a large segment without a summary | each other: reading all segments of an earlier release would take too long |
+| of a large segment without a summary | each other: reading all such segments would take too long |
 """
 
 from __future__ import annotations

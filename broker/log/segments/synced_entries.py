@@ -9,7 +9,7 @@ the logs are opened: a log that ends before its last SYNCED entry is damaged, an
 
 A log gets no such entry
 
-- if its directory has no creation id, because an earlier version made it
+- if its directory has no creation id
 - after it began again at another offset, until the next checkpoint: only the journal knows what came before
 - after retention has deleted records that were not synced, until the next checkpoint: only the journal has their
   producers

@@ -101,7 +101,6 @@ def test_transaction_version_can_be_lowered() -> None:
 
 @pytest.mark.parametrize("how", [SAFE, UNSAFE])
 def test_share_version_with_dead_letters_is_not_lowered(how: int) -> None:
-    """Former versions cannot read the state of records that wait for a dead letter."""
     image = after(cluster_of(3), [FeatureLevelRecord(SHARE_VERSION, 2)])
     assert "wait for a dead letter" in refusal(image, SHARE_VERSION, 1, how)
     assert "wait for a dead letter" in refusal(image, SHARE_VERSION, 0, how)

@@ -210,7 +210,7 @@ def test_throttles_and_settings_of_listeners_are_described_while_they_are_set(
         "listener.name.inside.num.network.threads",
     ],
 )
-def test_earlier_releases_do_not_see_the_settings_on_which_they_fail(node, broker: str, key: str) -> None:
+def test_some_settings_are_stored_under_a_separate_name(node, broker: str, key: str) -> None:
     assert alter(node, BROKER, broker, (key, SET, "100000"), ("log.retention.ms", SET, "5")).error_code == 0
 
     assert node.image.configs[BROKER, broker] == {"log.retention.ms": "5"}

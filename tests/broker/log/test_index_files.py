@@ -70,7 +70,7 @@ def test_start_rebuilds_both_indexes_when_a_sealed_segment_lost_one(missing: str
 
 
 def test_checkpoint_creates_the_offset_index_when_only_the_time_index_exists() -> None:
-    """Earlier versions left such a time index at shutdown."""
+    """A stored segment may have such a time index after a clean shutdown."""
     on_disk = LogOnDisk(CONFIG)
     append(on_disk, NOW_MS)
     on_disk.logs.close()

@@ -1,4 +1,4 @@
-"""The byte layout of journal entries. Journals of earlier versions have these bytes, so a change needs a new kind."""
+"""The byte layout of journal entries. Stored journals have these bytes, so a change needs a new kind."""
 
 from __future__ import annotations
 

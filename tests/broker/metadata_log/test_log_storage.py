@@ -255,7 +255,7 @@ def after_crash(log: LogStorage, model: Model) -> Model:
 
 
 def test_bytes_of_journal_entries_stay_the_same() -> None:
-    """Metadata logs of earlier versions have these bytes. A change needs a new kind of entry."""
+    """Stored metadata logs have these bytes. A change needs a new kind of entry."""
     number = bytes(7) + b"\5"
     assert (log_storage.ENTRY, log_storage.HARD_STATE, log_storage.RESTORED) == (2, 3, 4)
     assert log_storage.unpack_entry(number + bytes(7) + b"\x09" + b"\0data") == Entry(5, 9, EntryKind.NORMAL, b"data")

@@ -31,7 +31,7 @@ def seen():
     return Seen()
 
 
-@pytest.mark.parametrize("source_port", [4000, 0], ids=["direct", "earlier release"])
+@pytest.mark.parametrize("source_port", [4000, 0], ids=["direct", "unknown port"])
 @pytest.mark.parametrize("order", [1, -1])
 def test_node_is_lost_only_when_it_refuses_and_its_connections_have_ended(seen, order, source_port):
     first, second = [seen.connect(source_port=source_port), seen.refuse][::order]

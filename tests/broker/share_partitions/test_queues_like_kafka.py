@@ -331,7 +331,7 @@ def test_nothing_is_written_before_the_cluster_has_share_version_2(start_broker:
 
 
 def store_share_version_1(data: Path) -> None:
-    """As in a cluster from a former version. The level of a running cluster cannot be lowered."""
+    """The level of a running cluster cannot be lowered."""
     journal = Journal.open(OsFilesystem(), str(data / "metadata"))
     last = [entry for entry in journal.replay() if entry.kind == ENTRY][-1]
     term, index, _ = _ENTRY.unpack_from(last.payload)

@@ -1,4 +1,4 @@
-"""Mutants: ways in which a failover or a repair makes things worse. Release 0.8.0 had each of them."""
+"""Mutants: ways in which a failover or a repair makes things worse."""
 
 from __future__ import annotations
 

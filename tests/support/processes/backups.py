@@ -13,7 +13,7 @@ from millstream.wal import OsFile, OsFilesystem
 
 
 def as_earlier_release(backup: Path) -> None:
-    """Remove what earlier releases do not write. They copied each process at another moment."""
+    """Make it a backup in which each process was copied at another moment."""
     for path in backup.rglob("backup.json"):
         content = json.loads(path.read_text())
         del content["moment_ms"]

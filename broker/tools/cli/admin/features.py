@@ -68,7 +68,7 @@ def upgrade(
 ) -> None:
     """Raise feature levels, after all nodes have been upgraded. Without --execute, only check the change.
 
-    After metadata.version was raised, nodes of older releases can no longer start. Without FEATURE=LEVEL, the exit
+    Afterwards, a release that lacks the new levels cannot start. Without FEATURE=LEVEL, the exit
     code is 1 if a broker still runs an older release.
 
     \b
@@ -175,7 +175,7 @@ def _change(
     if rows and not execute:
         say("This was a dry run. To change the levels, add --execute.")
         if upgrade_type == UPGRADE and METADATA_VERSION in wanted:
-            say("Nodes of older releases cannot start afterwards.")
+            say("A release that lacks this level cannot start afterwards.")
 
 
 def _nothing_to_raise(found: Mapping[str, Feature]) -> str:

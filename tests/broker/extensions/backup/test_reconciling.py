@@ -120,7 +120,7 @@ def service(tmp_path, message):
 
 
 def combine(first, second):
-    """A backup as earlier releases made it: process 0 from `first`, and process 1 from `second`."""
+    """A backup without a common moment: process 0 from `first`, and process 1 from `second`."""
     shutil.rmtree(first / "processes/1")
     shutil.copytree(second / "processes/1", first / "processes/1")
     as_earlier_release(first)

@@ -506,7 +506,7 @@ def test_version_that_is_missing_can_be_imported_although_another_refers_to_it()
     registry.register("item", record("x"))
     references = [{"name": "Order", "subject": "item", "version": 1}]
     registry.register("list", {"type": "array", "items": "Order"}, references=references)
-    # Release 0.6.0 could remove a version that another one refers to.
+    # A stored registry may lack a version that another one refers to.
     registry.log.append(records.encode(records.removal_record(registry.state.versions("item")[0])))
     registry = registry.reloaded()
 
