@@ -9,6 +9,7 @@ from support.log import batch, records_of
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.raw_client import RawClient
 
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 
@@ -36,6 +37,7 @@ def test_records_written_with_flush_os_survive_a_later_replay_of_the_journal(sta
     broker.stop()
     shutil.rmtree(broker.data_directory / "orders-0")
     broker.start()
+    assert run(["partitions", "elect-leaders", "orders:0", "--unclean", "--yes", "-b", broker.bootstrap]) == 0
     produce(broker, b"journalled")
     broker.stop()
 
