@@ -172,7 +172,9 @@ def _settings(response: DescribeConfigsResponse) -> list[NodeSetting]:
     check(result)
     settings = []
     for each in sorted(result.configs, key=lambda config: config.name):
-        default = next((one.value for one in each.synonyms if one.source == ConfigSource.DEFAULT), None)
+        # Other synonyms have another unit: log.retention.hours stands in for log.retention.ms.
+        same = [one for one in each.synonyms if each.name.endswith(one.name)]
+        default = next((one.value for one in same if one.source == ConfigSource.DEFAULT), None)
         settings.append(
             NodeSetting(
                 name=each.name,

@@ -141,8 +141,11 @@ async def reset(visitor: Visitor, group: GroupView, form: Mapping[str, str]) -> 
             for each in present.offsets
             if each.partition in wanted[each.topic]
         ]
+        if len(planned) < sum(map(len, wanted.values())):
+            reason = f"nothing has changed, because the effect on some partitions is unknown. {' '.join(present.notes)}"
+            raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason.strip())
         confirm(form, reset_effect(replace(present, offsets=planned), group))
-        if all(each.before == each.after for each in planned) and not present.notes:
+        if all(each.before == each.after for each in planned):
             raise Unchanged("the group has these offsets already")
     if group.group_type == SHARE_PROTOCOL:
         altered = await _send(
@@ -178,7 +181,7 @@ def reset_effect(plan: ResetPlan, group: GroupView) -> Effect:
         button="Change the offsets",
         losses=["The group loses its present offsets.", *_redrive_loss(group)] if counts else [],
         basis=[(each.topic, each.partition, each.before, each.after) for each in plan.offsets],
-        counts=counts or ["No message is skipped or read again."],
+        counts=counts or ["No message is skipped or read again." if rows else "No offset can be changed."],
         amount=skipped + repeated,
         notes=plan.notes,
         details=join(

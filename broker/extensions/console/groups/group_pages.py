@@ -269,7 +269,8 @@ def reset_page(plan: ResetPlan, group: GroupView) -> Html:
         effect = replace(
             effect, notes=[*plan.notes, f"{members} for this group. Stop them first, then change the offsets."]
         )
-    return preview_page(effect, None if group.members else f"{back}/offsets", {"offsets": json.dumps(offsets)}, back)
+    target = f"{back}/offsets" if offsets and not group.members else None
+    return preview_page(effect, target, {"offsets": json.dumps(offsets)}, back)
 
 
 def _lag_row(each: LagView) -> Sequence[object]:

@@ -162,7 +162,7 @@ class GroupReader:
         return HighestLags(await self._summaries(behind, ends))
 
     async def of_topic(self, visitor: Visitor, topic: str) -> TopicGroups:
-        notes: list[str] = []
+        notes = [] if visitor.may(DESCRIBE_GROUP, "*") else ["Groups that you may not describe are not listed."]
         found = await self._find(visitor, "", None, notes)
         readers = await self._slices.run(_readers_of(found, topic))
         return TopicGroups(await self._summaries(*await self._complete(readers)), notes)

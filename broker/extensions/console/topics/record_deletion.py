@@ -206,7 +206,7 @@ def _effect(plan: DeletionPlan, topic: TopicImage, offsets: Mapping[int, int]) -
         button="Delete the messages",
         losses=["Nobody can restore deleted messages.", *state_loss(plan.topic)] if rows else [],
         basis=[topic.topic_id.hex(), offsets],
-        counts=[_loss(plan, count) if rows else "No such messages were found, so nothing would be deleted."],
+        counts=[_loss(plan, count)],
         amount=count,
         notes=plan.notes,
         details=table(("Partition", "#Offsets", "#First one", "#Last one"), rows) if rows else None,
@@ -215,6 +215,9 @@ def _effect(plan: DeletionPlan, topic: TopicImage, offsets: Mapping[int, int]) -
 
 
 def _loss(plan: DeletionPlan, count: int) -> str:
+    if not plan.lost:
+        where = " in the part that could be read" if plan.notes else ""
+        return f"No such messages were found{where}, so nothing would be deleted."
     amount = f"{count_text(count, 'offset')} in {count_text(len(plan.lost), 'partition')}"
     if plan.is_everything:
         return f"{plan.topic} will lose all of its messages: {amount}."

@@ -122,6 +122,8 @@ async def _lost(
     if age_ms < math.inf:
         with closing(TopicClient(topic, visitor.connect)) as client:
             kept_from = await client.offsets(found, max(0, visitor.view.now_ms() - int(age_ms)))
+    if not kept_from:
+        return 0, f"How many messages {topic.name} loses is unknown, because its offsets cannot be read."
     lost = total = 0
     for index, offset in kept_from.items():
         start, end, stored_bytes = found[index]

@@ -63,6 +63,16 @@ def test_change_that_takes_access_away_needs_a_confirmation(login):
     assert admin.submit("/access/users", name="bob", password="new") == CHANGED
 
 
+def test_deletion_of_a_topic_says_when_groups_can_be_hidden_from_the_user(login):
+    admin, alice, note = login("admin"), login("alice"), "Groups that you may not describe are not listed."
+    admin.change("/topics", name="orders")
+    admin.change("/access/permissions", sentence="alice may delete orders")
+
+    assert note in alice.submit("/topics/orders/delete").text
+    assert "No group reads" not in alice.page("/topics/orders/groups")
+    assert note not in admin.submit("/topics/orders/delete").text
+
+
 def test_permission_for_another_spelling_of_a_user_is_refused(login):
     admin, path = login("admin"), "/access/permissions"
 

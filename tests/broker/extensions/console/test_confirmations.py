@@ -122,6 +122,8 @@ def test_setting_of_nodes_shows_the_loss_of_the_topics_that_inherit_it(tmp_path)
         assert "nothing has changed" in console.submit(path, name="log.retention.ms", **{"for": "node"})
         assert "no longer connect" in console.submit(path, name="max.connections", value="1").text
         assert node.services.config.log_retention_ms == -1
+        defaults = {each["name"]: each["default"] for each in console.view("/nodes/1")["settings"]}
+        assert (defaults["log.retention.ms"], defaults["log.retention.hours"]) == (None, "168")
 
 
 def test_program_needs_no_second_step(node, console, topic):

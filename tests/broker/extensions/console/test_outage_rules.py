@@ -9,7 +9,7 @@ from support.processes.ports import free_ports
 from support.thread_node import ThreadNode
 from support.waiting import wait_until
 
-from millstream.broker.client.offsets import commit_offsets
+from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.share_groups import set_start_offsets
 from millstream.broker.extensions.console.cluster import move_limits
 from millstream.broker.extensions.console.cluster.move_progress import Remainder
@@ -158,3 +158,29 @@ def test_partition_without_a_leader_counts_as_unknown_and_not_as_zero(node, cons
     assert re.search("Offsets at least .* Size at least .* behind 0 unknown", overview)
     assert "`" not in overview
     assert "<code>millstream" in console.page("/")
+
+
+def test_effect_on_a_partition_without_a_leader_is_unknown_and_not_none(node, console):
+    commit_offsets(node.client, "stuck", {("away", 0): 0})
+    shorter = {"name": "retention.ms", "value": "1"}
+
+    assert "How many messages away loses is unknown" in console.submit("/topics/away/settings", **shorter).text
+    assert "The loss in 1 more partition is unknown" in console.submit("/topics/split/settings", **shorter).text
+    assert "in the part that could be read" in console.preview("/topics/away/deletion").text
+    reset = console.preview("/groups/stuck/reset?to=latest")
+    assert "No offset can be changed. Without a leader" in reset.text
+    assert "<form" not in reset.html
+
+
+def test_page_resets_no_offset_whose_effect_it_cannot_show(node, console):
+    before = {("split", 0): 0, ("split", 1): 0}
+    commit_offsets(node.client, "halves", before)
+    # The form of a preview from the time when both partitions had leaders.
+    form = {"shown": "", "offsets": json.dumps({"split": {0: 2, 1: 2}})}
+
+    status, reason = console.refusal("/groups/halves/offsets", form)
+
+    assert (status, committed_offsets(node.client, "halves")) == (503, before)
+    assert reason.endswith("is unknown. Without a leader: partition 1.")
+    assert console.preview("/groups/halves/reset?to=latest").confirm() == CHANGED
+    assert committed_offsets(node.client, "halves") == before | {("split", 0): 2}
