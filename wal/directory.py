@@ -1,7 +1,7 @@
 """Files of one journal: naming, creation, reuse and removal.
 
     00000000000000000001.wal      a segment, named after the sequence of its first entry
-    00000000000000000001.spare    a trimmed segment kept for reuse; deleted when the journal opens
+    00000000000000000001.spare    a trimmed segment, cut to its frames, for reuse; deleted when the journal opens
     zeros.spare                   a spare segment filled with zeros, possibly incomplete; deleted when the journal opens
     00000000000000000001.wal.tmp  an incomplete new file; deleted when the journal opens
 
@@ -17,7 +17,7 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 
 from millstream.wal.errors import storage_error, syncing
 from millstream.wal.filesystem import BLOCK_BYTES, File, Filesystem
@@ -95,12 +95,15 @@ class JournalDirectory:
     The committer thread creates segments. One other thread trims segments and prepares spares.
     """
 
-    __slots__ = ("_prepared", "_spares", "filesystem", "path")
+    __slots__ = ("_prepared", "_spares", "erased_below", "filesystem", "path")
 
     def __init__(self, filesystem: Filesystem, path: str) -> None:
         self.filesystem = filesystem
         self.path = path
-        self._spares: deque[str] = deque()
+        # Files with bytes of entries below this sequence are not reused.
+        self.erased_below = 0
+        # The first sequences of the trimmed segments that are kept, oldest first.
+        self._spares: deque[int] = deque()
         # The zero-filled spare, at most one. It is separate from trimmed segments because the journal switches to it
         # immediately instead of waiting until the active segment is full.
         self._prepared: deque[str] = deque()
@@ -126,6 +129,9 @@ class JournalDirectory:
 
     def segment_path(self, first_sequence: int) -> str:
         return f"{self.path}/{first_sequence:020d}{SEGMENT_SUFFIX}"
+
+    def _spare_path(self, first_sequence: int) -> str:
+        return f"{self.path}/{first_sequence:020d}{SPARE_SUFFIX}"
 
     def open_segment(self, first_sequence: int) -> File:
         path = self.segment_path(first_sequence)
@@ -160,11 +166,30 @@ class JournalDirectory:
 
         Reuses the blocks of a spare segment if there is one.
         """
-        path = self.segment_path(header.first_sequence)
+        path, is_prepared = self.segment_path(header.first_sequence), bool(self._prepared)
+        spare = None if is_prepared else self._take_spare(is_erased=False)
+        source = path + TEMPORARY_SUFFIX if spare is None else self._spare_path(spare)
         try:
-            source = self._prepared[0] if self._prepared else self._spares.popleft()
-        except IndexError:
-            source = path + TEMPORARY_SUFFIX
+            segment = self._begin_segment(self._prepared[0] if is_prepared else source, path, header)
+        except OSError:
+            if spare is not None:
+                self._spares.appendleft(spare)
+            raise
+        if is_prepared:
+            self._prepared.clear()  # not before the rename: the next spare gets the same name
+        segment.oldest_sequence = spare or header.first_sequence
+        return segment
+
+    def _take_spare(self, *, is_erased: bool) -> int | None:
+        """Take the oldest spare of that kind. Both threads call it."""
+        for spare in self._spares.copy():
+            if (spare < self.erased_below) == is_erased:
+                with suppress(ValueError):  # the other thread has taken it
+                    self._spares.remove(spare)
+                    return spare
+        return None
+
+    def _begin_segment(self, source: str, path: str, header: SegmentHeader) -> SegmentFile:
         file = self.filesystem.open(source, create=True)
         try:
             # A whole block of a spare is overwritten, for the same reason as in `SegmentFile.place_frame`.
@@ -176,21 +201,31 @@ class JournalDirectory:
         except BaseException:
             file.close()
             raise
-        if source.endswith(PREPARED_NAME):
-            self._prepared.clear()  # not before the rename: the next spare gets the same name
         return SegmentFile(file, path, header)
 
     def remove_spares(self, kept_count: int) -> None:
         """Remove all trimmed segments but `kept_count`. If that fails, the next start removes them."""
         while len(self._spares) > kept_count:
             with suppress(IndexError, OSError):
-                self.filesystem.remove(self._spares.pop())
+                self.filesystem.remove(self._spare_path(self._spares.pop()))
+
+    def remove_erased_spares(self) -> bool:
+        """Returns whether there were any. Raises StorageError."""
+        has_removed = False
+        while (spare := self._take_spare(is_erased=True)) is not None:
+            try:
+                with suppress(FileNotFoundError):
+                    self.filesystem.remove(self._spare_path(spare))
+            except OSError as error:
+                self._spares.appendleft(spare)
+                raise storage_error(error, "remove", self._spare_path(spare)) from error
+            has_removed = True
+        return has_removed
 
     def retire_segment(self, first_sequence: int, size_bytes: int, *, reusable_bytes: range, spares_max: int) -> None:
         """Remove the oldest segment durably, or keep its blocks as a spare if its size is in `reusable_bytes`."""
-        path = self.segment_path(first_sequence)
-        keep = len(self._spares) < spares_max and size_bytes in reusable_bytes
-        spare = path.removesuffix(SEGMENT_SUFFIX) + SPARE_SUFFIX
+        path, spare = self.segment_path(first_sequence), self._spare_path(first_sequence)
+        keep = len(self._spares) < spares_max and size_bytes in reusable_bytes and first_sequence >= self.erased_below
         try:
             # The file is already gone if an earlier attempt failed in the directory sync.
             with suppress(FileNotFoundError):
@@ -201,10 +236,23 @@ class JournalDirectory:
             # Sync now, for two reasons after a crash: a reused spare must not reappear under its old name, and this
             # segment must not reappear without the next one.
             self.filesystem.sync_directory(self.path)
+            if keep:
+                self._keep_spare(first_sequence, size_bytes)
         except OSError as error:
             raise storage_error(error, "remove the trimmed segment", path) from error
-        if keep:
-            self._spares.append(spare)
+
+    def _keep_spare(self, first_sequence: int, size_bytes: int) -> None:
+        """Cut off what is left of earlier uses. No later use may ever reach that far."""
+        path = self._spare_path(first_sequence)
+        try:
+            with closing(self.filesystem.open(path)) as file:
+                if file.size() > size_bytes:
+                    file.truncate(size_bytes)
+        except OSError:
+            with suppress(FileNotFoundError):
+                self.filesystem.remove(path)
+        else:
+            self._spares.append(first_sequence)
 
 
 # A spare segment filled with zeros in advance, so that frames overwrite existing blocks instead of extending the file.

@@ -52,6 +52,7 @@ class SealedSegment:
     first_sequence: int
     size_bytes: int
     has_references: bool
+    oldest_sequence: int  # see `SegmentFile`
     referenced_bytes: int = 0
 
 
@@ -79,7 +80,7 @@ def _check_sealed(directory: JournalDirectory, first_sequence: int) -> SealedSeg
     file = directory.open_segment(first_sequence)
     try:
         header = read_segment_header(file, path, first_sequence)
-        return SealedSegment(first_sequence, file.size(), header.has_references)
+        return SealedSegment(first_sequence, file.size(), header.has_references, 0)
     except OSError as error:
         raise storage_error(error, "read", path) from error
     finally:

@@ -57,7 +57,8 @@ class StorageSettings:
     )
     log_flush_offset_checkpoint_interval_ms: int = integer(
         60000,
-        "How often segments are synced to disk and recovery points are written. Afterwards the WAL can be trimmed.",
+        "How often segments are synced to disk and recovery points are written. Afterwards the WAL can be trimmed. "
+        "Deleted records leave the WAL's files within ten such intervals.",
         minimum=0,
     )
     log_segment_delete_delay_ms: int = long(

@@ -262,10 +262,14 @@ class Committer:
             on_durable()
 
     async def catch_up(self) -> None:
-        """Commit now, and wait until everything appended so far is durable. Raises StorageError if that fails."""
+        """Commit now, and wait until everything appended so far is durable. Raises StorageError if that fails.
+
+        A commit without entries also begins now, if the journal needs one."""
         if self.has_failed:
             raise StorageError("the journal failed; nothing more becomes durable until this node is restarted")
         if not self._waiting and not self._collected:
+            if self.journal.must_replace_segment:
+                self._threads.wake()
             return
         caught_up: asyncio.Future[None] = self._loop.create_future()
         self._catch_up_waits[caught_up] = None

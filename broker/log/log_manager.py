@@ -121,12 +121,16 @@ class LogManager:
         self._checkpoints = Checkpoints(self.disk, self.files, self._directories, self._is_current)
         self.producer_limit = ProducerLimit(producers_max)
         self._write_memory = WriteMemory()
+        # Grows whenever segments or logs are removed. The journal may still have their records.
+        self.removal_count = 0
         # Whether the cluster metadata may lack partitions, because it is outdated or from another cluster. Directories
         # that it does not assign to this node are then neither renamed nor replaced. `unassigned` has their names.
         self.keeps_unassigned = False
         self.unassigned: list[str] = []
         # The offline partitions for which `get_or_create` was called.
         self._assigned_offline: set[TopicPartition] = set()
+        # Partitions with records in the journal, whose directory was missing or offline at the start, and may return.
+        self._missing: set[TopicIdPartition] = set()
 
     # --- start -----------------------------------------------------------------------------------------------------
 
@@ -169,17 +173,22 @@ class LogManager:
 
     def _adopt(self, log: PartitionLog) -> None:
         log.on_dirty, log.on_failed = self._mark_dirty, self._on_failed
+        log.segments.on_removed = self._note_removal
         log.store_offsets_in(self.files)
         log.segments.writes_summaries = True
         log.producer_snapshots.share(self.producer_limit)
         log.segments.newest_writes.share(self._write_memory)
         self.logs[(log.topic_id, log.partition)] = log
         self._by_name[(log.topic, log.partition)] = log
+        self._missing.discard((log.topic_id, log.partition))
         if log.is_dirty:
             self._mark_dirty(log)
 
     def _mark_dirty(self, log: PartitionLog) -> None:
         self._checkpoints.dirty[log] = None
+
+    def _note_removal(self) -> None:
+        self.removal_count += 1
 
     def replay(self, entries: Iterable[Entry], *, now_ms: int = 0) -> int:
         """Apply all journal entries in order. Returns how many belonged to an existing log.
@@ -188,6 +197,7 @@ class LogManager:
         are skipped."""
         self._decide_later_segments()
         applied = sum([self._opening.apply(entry) for entry in entries])
+        self._missing = self.journalled_without_log - self._opening.removed
         self._finish_replay(now_ms)
         return applied
 
@@ -439,6 +449,7 @@ class LogManager:
 
     def forget_topics(self, topic_ids: Container[bytes]) -> None:
         """Remove deleted topics from `journalled_without_log`."""
+        self._missing = {key for key in self._missing if key[0] not in topic_ids}
         self.journalled_without_log -= {key for key in self.journalled_without_log if key[0] in topic_ids}
 
     def set_aside_strays(self, assigned: Container[TopicIdPartition]) -> None:
@@ -457,6 +468,7 @@ class LogManager:
             self._set_aside(log)
         self.journalled_without_log.update((log.topic_id, log.partition) for log in strays)
         self.files.forget_creations_but(assigned)
+        self._missing = {key for key in self._missing if key in assigned}
         for topic, partition in tuple(self.offline):
             topic_id = self._opening.topic_id_of_offline(topic, partition)
             if topic_id is not None and (topic_id, partition) not in assigned:
@@ -510,6 +522,7 @@ class LogManager:
         key = (topic, partition)
         self.files.forget(key)
         self._directories.set_aside(topic, partition, topic_id)
+        self._missing.discard((topic_id, partition))
         self._opening.opened(key)
         self.files.keep_closed_sizes(self.disk, self.offline)
 
@@ -521,6 +534,7 @@ class LogManager:
         # Close the log first, so that no worker thread can write to its directory or bring back its entries in the
         # checkpoint files.
         self._drop(log, f"{log} was deleted")
+        self._note_removal()
         self.files.forget((log.topic, log.partition))
         self.files.forget_creation((log.topic_id, log.partition))
 
@@ -563,11 +577,14 @@ class LogManager:
         return log.is_dirty
 
     def _unsynced_keys(self) -> set[TopicIdPartition]:
-        """The partitions that need their entries: an offline log has not applied them, and a failed one is not synced.
+        """The partitions that need their entries: an offline or missing log has not applied them, and a failed one is
+        not synced.
 
-        The topic id of an offline log may be unreadable, so all entries without a log count as its own."""
+        The topic id of an offline log may be unreadable, so all entries without a log count as its own, unless they end
+        with a deletion."""
         failed = {(log.topic_id, log.partition) for log in self._checkpoints.dirty if not log.is_open}
-        return failed | (self._opening.mentioned_without_log - self.logs.keys() if self.offline else set())
+        unknown = self._opening.mentioned_without_log - self._opening.removed if self.offline else self._missing
+        return failed | (unknown - self.logs.keys())
 
     def checkpoint(self, sequence: int) -> int:
         """Begin and run a checkpoint, blocking. Returns the sequence below which the journal may be trimmed."""

@@ -3,12 +3,16 @@
 A checkpoint limits how long recovery takes after a crash. It runs when its interval is over, or when the journal has
 grown by `JOURNAL_BYTES_PER_CHECKPOINT`. Syncs and file deletions run on worker threads, everything else on the event
 loop.
+
+The journal has copies of deleted records until they are overwritten, which takes long on a quiet node. So some time
+after a deletion, the journal replaces the files that still have entries from before it.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from collections import deque
 from collections.abc import Awaitable, Callable, Container, Hashable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
@@ -50,6 +54,8 @@ JOURNAL_BYTES_DURING_BACKUP_MAX = 16 * 1024 * 1024 * 1024
 UNTRIMMED_BYTES_MAX = 16 * 1024 * 1024 * 1024
 UNTRIMMED_SHARE = 0.1
 CHECKPOINT_CHECK_S = 1.0
+# After a deletion, a busy journal gets this many checkpoint intervals to overwrite its files by itself.
+INTERVALS_BEFORE_ERASURE = 5
 # Delay before a failed checkpoint is repeated: short enough to recover soon, long enough to spare a failing disk.
 CHECKPOINT_RETRY_MS = 5_000
 # How often the node tries to open offline partitions.
@@ -114,6 +120,11 @@ class Housekeeping:
         self.late_transactions = LateTransactionWatch(config=config, clock=clock, partitions=partitions)
         self._checkpoint_due_ms = 0
         self._journal_bytes_kept = 0
+        # For each recent deletion: when the journal must erase, and its next sequence then. The first one stands for
+        # the deletions of earlier runs.
+        self._erasures = deque([(0, journal.next_sequence)])
+        self._removal_count = logs.removal_count
+        self._erased_below = 0
         self._failures = failures
         self._retry_not_before_ms = 0
         # Checkpoints must not overlap: each takes over the work that the previous one has not finished.
@@ -145,6 +156,7 @@ class Housekeeping:
         """Make a checkpoint if it is due, then prepare a spare, zero-filled segment file for the journal.
 
         One task does both, because only one thread may trim the journal or prepare its files."""
+        self._schedule_erasure()
         with self._changing_files() as is_allowed:
             # Skip the checkpoint while a backup runs, which would have to start over, unless the journal is too large.
             if is_allowed or self._grown_bytes > JOURNAL_BYTES_DURING_BACKUP_MAX:
@@ -153,6 +165,15 @@ class Housekeeping:
             await self._prepare_spare()
         except StorageError as error:
             logger.warning("cannot prepare a journal segment, so commits take longer until a restart: %s", error)
+
+    def _schedule_erasure(self) -> None:
+        now_ms = self._clock.monotonic_ms()
+        if self._removal_count != self._logs.removal_count:
+            self._removal_count = self._logs.removal_count
+            delay_ms = INTERVALS_BEFORE_ERASURE * self._config().log_flush_offset_checkpoint_interval_ms
+            self._erasures.append((now_ms + delay_ms, self._journal.next_sequence))
+        while self._erasures and self._erasures[0][0] <= now_ms:
+            self._erased_below = self._erasures.popleft()[1]
 
     async def _prepare_spare(self) -> None:
         """Returns early on a full disk, which has no room for zeros, and if the journal needs a checkpoint.
@@ -189,6 +210,9 @@ class Housekeeping:
         elif now_ms < self._checkpoint_due_ms and self._grown_bytes < JOURNAL_BYTES_PER_CHECKPOINT:
             return
         self._schedule_checkpoint()
+        # A new file of the journal needs space, and is useless unless the old one can be trimmed.
+        if not (self._checkpoint_failure or self._logs.space.is_full):
+            self._journal.erase_below(self._erased_below)
         try:
             async with self._checkpoint_lock:
                 await self._checkpoint()
@@ -501,18 +525,10 @@ class Housekeeping:
         return [each for each, retention_ms in now.items() if retention_ms != former.get(each, retention_ms)]
 
     async def _drop_before_start(self, partition: Partition) -> bool:
-        """Like `_retain`, but also deletes the active segment of an emptied log, which retention keeps as in Kafka."""
-        log = partition.log
-        try:
-            if log.is_open:
-                await awaited(log.load_producers())
-            if partition.is_truncating or not _has_segment_before_start(log):
-                return False
-            self._logs.disk.make_room()  # a new segment and the checkpoint need some space first
-            if log.log_start_offset == log.log_end_offset > log.active.base_offset:
-                log.roll()
-        except StorageError as error:
-            _retention_failed(partition, error)
+        """Like `_retain`, on a disk that may be full."""
+        if partition.is_truncating or not _has_segment_before_start(partition.log):
+            return False
+        self._logs.disk.make_room()  # a new segment and the checkpoint need some space first
         return await self._retain(partition)
 
     async def _remove_deleted(self) -> None:

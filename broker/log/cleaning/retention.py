@@ -4,8 +4,9 @@ A segment is deleted if it is too old, if the log is too large, or if it ends be
 starts with the oldest segment and stops at the high watermark. The age of a segment is that of its newest record, or
 of its file if no record has a timestamp. It counts only after batches with a verified checksum have confirmed it.
 
-Unlike in Kafka, only the leader decides that records are too old. A follower deletes an old segment when the leader's
-log start offset has passed it. Otherwise a follower with a wrong clock could later lead without the records.
+Unlike in Kafka, an active segment goes, too, if it ends at the log start offset. And only the leader decides that
+records are too old. A follower deletes an old segment when the leader's log start offset has passed it. Otherwise a
+follower with a wrong clock could later lead without the records.
 
 With tiered storage (KIP-405), `local.retention.*` replaces `retention.*`, and only segments that the remote log has are
 deleted. Expired remote segments are deleted by `extensions/tiering`.
@@ -115,7 +116,7 @@ def _expired(
         later = (each.age_timestamp for each in islice(segments, index + 1, None))
         too_old = may_age and retention_ms < now_ms - dated_segment(segment.age_timestamp, later, dated)
         too_much = not is_kept and excess_bytes >= segment.size_bytes > 0
-        before_start = end_offset <= log.log_start_offset and not is_active
+        before_start = end_offset <= log.log_start_offset
         is_proven = segment.is_age_confirmed or end_offset <= max(log.log_start_offset, remote_end_offset or 0)
         if not ((too_old and is_proven) or too_much or before_start):
             return expired, segment if too_old else None

@@ -90,6 +90,8 @@ class LogOpening:
         self.journalled_without_log: set[TopicIdPartition] = set()
         # Partitions that may have journal entries of any kind, but no log.
         self.mentioned_without_log: set[TopicIdPartition] = set()
+        # Those of them that were deleted, as their last entry says.
+        self.removed: set[TopicIdPartition] = set()
         self._disk = disk
         self._files = files
         self._config_of = config_of
@@ -328,6 +330,7 @@ class LogOpening:
         replay = self._replays.get(key)
         if replay is None:
             self.mentioned_without_log.add(key)
+            (self.removed.add if entry.kind == REMOVED else self.removed.discard)(key)
             if entry.kind in (APPEND, REMOVED, SYNCED):
                 self.journalled_without_log.add(key)
             return False

@@ -97,6 +97,7 @@ class LogSegments(Sequence[Segment]):
         "disk",
         "is_swapping",
         "newest_writes",
+        "on_removed",
         "read_positions",
         "replacements",
         "stored_slices",
@@ -109,6 +110,8 @@ class LogSegments(Sequence[Segment]):
         self.directory = directory
         self.truncations = 0  # how often `truncate` was called; a segment may have other batches afterwards
         self.replacements = 0  # how often `replace` was called
+        # Called when segments are deleted or replaced. The log manager sets it.
+        self.on_removed: Callable[[], None] | None = None
         self.is_swapping = False
         self._after_swap: tuple[Callable[[], None], ...] = ()
         self.writes_summaries = False  # the log manager sets it
@@ -248,6 +251,8 @@ class LogSegments(Sequence[Segment]):
         """Keep the files of `segments` open for fetch responses that still have to send bytes from them.
 
         Call it before the files are removed or replaced."""
+        if self.on_removed is not None:
+            self.on_removed()
         self.stored_slices.before_removal({segment.log_path for segment in segments})
 
     def truncation_point(self, offset: int) -> TruncationPoint:

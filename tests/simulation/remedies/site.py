@@ -34,7 +34,7 @@ class Site:
         self.world.run_until(self.cluster.is_ready, within_s=10)
         configs = "".join(f" --config {name}={value}" for name, value in (topic or {}).items())
         self.run(f"millstream topics create {TOPIC} --replica-assignment {replicas}{configs}")
-        self.until(self.accepts_writes)
+        self.until(lambda: self.partition is not None and self.accepts_writes())
 
     @property
     def broker(self):

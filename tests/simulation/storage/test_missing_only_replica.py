@@ -49,7 +49,7 @@ def test_partition_stays_offline_until_its_directory_is_back(site, end):
     for _ in ("at the first start", "after the journal was trimmed"):
         site.world.run_for(70)
         assert site.partition.leader == NO_LEADER and not site.accepts_writes()
-        assert [each.kind for each in site.findings()] == [Kind.PARTITIONS_OFFLINE]
+        assert {each.kind for each in site.findings()} - {Kind.LEFTOVER_FILES} == {Kind.PARTITIONS_OFFLINE}
         site.restart(1)
 
     site.stop(1)
