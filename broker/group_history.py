@@ -1,4 +1,4 @@
-"""The last rebalances of a group, and its last members that timed out. They explain to people why the group lags.
+"""The last rebalances of a group, its last members that timed out, and its unchanged offsets. They explain a lag.
 
 The coordinator keeps them in memory only. It sends them as JSON in a tagged field of DescribeGroups, for groups of all
 protocols. Other brokers and clients ignore the unknown tag.
@@ -24,6 +24,10 @@ EVENTS_MAX = 10
 RECENT_MS = 30 * 60 * 1000
 # Clients choose parts of a reason, such as their own names.
 REASON_CHARACTERS_MAX = 300
+# An offset is reported as unchanged after this time. Kafka Connect commits only every 60 seconds.
+UNCHANGED_MS_MIN = 65_000
+# How many offsets of a group are checked for that.
+CHECKED_OFFSETS_MAX = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,12 +39,22 @@ class Event:
     is_departure: bool = False
 
 
+class Unchanged(NamedTuple):
+    """A committed offset, and for how long it has been the same."""
+
+    topic: str
+    partition: int
+    offset: int
+    age_ms: int
+
+
 @dataclass(frozen=True, slots=True)
 class Recent:
     """The recent events of a group, with the newest first."""
 
     rebalances: tuple[Event, ...] = ()
     timeouts: tuple[Event, ...] = ()
+    unchanged: tuple[Unchanged, ...] = ()
 
 
 class _Entry(NamedTuple):

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence, Set
+from dataclasses import replace
 from functools import partial
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from millstream.broker.coordination import Reply
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.group_history import Recent
+from millstream.broker.group_history import CHECKED_OFFSETS_MAX, UNCHANGED_MS_MIN, Recent, Unchanged
 from millstream.broker.groups.classic.group import ClassicGroup, describe
 from millstream.broker.groups.classic.leaving import leave
 from millstream.broker.groups.common.group import AssignedGroup
@@ -228,10 +230,19 @@ def _history(
     group = shard.groups.get(group_id)
     if group is None:
         decision.reply(reply, None)
-    elif isinstance(group, ClassicGroup):
-        decision.reply(reply, (group.history.recent(decision.now_ms), frozenset()))
+        return
+    now_ms = decision.now_ms
+    if isinstance(group, ClassicGroup):
+        recent, topics = group.history.recent(now_ms), frozenset[str]()
     else:
-        decision.reply(reply, (group.history.recent(decision.now_ms, group.epoch), frozenset(group.topics_of_epoch())))
+        recent, topics = group.history.recent(now_ms, group.epoch), frozenset(group.topics_of_epoch())
+    offsets = chain.from_iterable(each.values() for each in shard.offsets.of_group(group_id).values())
+    unchanged = tuple(
+        Unchanged(each.topic, each.partition, each.offset, now_ms - each.since_ms)
+        for each in islice(offsets, CHECKED_OFFSETS_MAX if group.members else 0)
+        if now_ms - each.since_ms >= UNCHANGED_MS_MIN
+    )
+    decision.reply(reply, (replace(recent, unchanged=unchanged), topics))
 
 
 def _copy(

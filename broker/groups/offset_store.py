@@ -42,6 +42,7 @@ class OffsetStore:
             self._groups.pop(record.group_id, None)
 
     def _commit(self, committed: CommittedOffset) -> None:
+        committed.since_ms = committed.commit_timestamp_ms
         try:
             partitions = self._groups[committed.group_id][committed.topic]
         except KeyError:
@@ -51,6 +52,8 @@ class OffsetStore:
             # Share the names with the other offsets, instead of keeping a copy for each partition.
             other = partitions.get(committed.partition) or next(reversed(partitions.values()))
             committed.group_id, committed.topic = other.group_id, other.topic
+            if other.offset == committed.offset and other.partition == committed.partition:
+                committed.since_ms = other.since_ms
         partitions[committed.partition] = committed
 
     # --- transactions ----------------------------------------------------------------------------------------------

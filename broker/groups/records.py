@@ -12,7 +12,7 @@ It reads all versions. `common/records.py` has the other key types.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache
 from struct import Struct
 from typing import TypeAlias
@@ -54,7 +54,8 @@ class CommittedOffset(msgspec.Struct, gc=False):
     """The offset that a group has committed for one partition: first a record, and after its replay the state.
 
     `expire_timestamp_ms` is NO_EXPIRY and `topic_id` is all zeros if the commit request did not contain them.
-    Replay sets `record_offset`, the position of the record in `__consumer_offsets`."""
+    Replay sets `record_offset`, the position of the record in `__consumer_offsets`, and `since_ms`, the time of
+    the first commit of this offset."""
 
     group_id: str
     topic: str
@@ -66,6 +67,7 @@ class CommittedOffset(msgspec.Struct, gc=False):
     expire_timestamp_ms: int = NO_EXPIRY
     topic_id: bytes = ZERO_UUID
     record_offset: int = -1
+    since_ms: int = field(default=0, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,6 +8,7 @@ rebalances of a group (`group_history.py`).
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from typing import Protocol, TypeVar
 
 from millstream.broker.event_loop.slices import Steps, collect
@@ -56,8 +57,11 @@ async def _add_history(services: Services, context: RequestContext, group: messa
     found = await services.groups.administration.history_of(group.group_id)
     if found is not None:
         recent, topics = found
-        if len(await services.slices.run(visible(services, context, DESCRIBE_TOPIC, [*topics], str))) == len(topics):
-            group.unknown_tagged_fields = history_field(recent)
+        named = [*{*topics, *(each.topic for each in recent.unchanged)}]
+        permitted = set(await services.slices.run(visible(services, context, DESCRIBE_TOPIC, named, str)))
+        if permitted >= topics:
+            unchanged = tuple(each for each in recent.unchanged if each.topic in permitted)
+            group.unknown_tagged_fields = history_field(replace(recent, unchanged=unchanged))
 
 
 class DescribedGroup(Protocol):

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
-from millstream.broker.group_history import EVENTS_MAX, Event, Recent
+from millstream.broker.group_history import EVENTS_MAX, UNCHANGED_MS_MIN, Event, Recent
 from millstream.broker.metadata import name_partitions, name_some
 from millstream.broker.text import count_text, duration_text
 from millstream.protocol import TopicPartition
@@ -15,6 +16,8 @@ from millstream.protocol import TopicPartition
 NAMED_MAX = 5
 # A consumer may commit the offset after its last record. The markers of so many earlier transactions can follow it.
 MARKERS_MAX = 16
+# Each member may restart once, up to this number. The history of a group is too short for more.
+RESTARTS_MAX = 3
 STABLE = "Stable"
 # In these states of a classic group, members wait for each other.
 REBALANCING = ("PreparingRebalance", "CompletingRebalance")
@@ -27,6 +30,7 @@ class CauseKind(StrEnum):
     NO_LEADER = "no_leader"
     OPEN_TRANSACTION = "open_transaction"
     RECORDS_DELETED = "records_deleted"
+    STUCK = "stuck"
     MEMBER_TIMEOUTS = "member_timeouts"
     REBALANCES = "rebalances"
     REBALANCING = "rebalancing"
@@ -76,6 +80,9 @@ class GroupFacts:
     deleted: Mapping[TopicPartition, int]
     # Topics to which members subscribe, but which do not exist.
     missing_topics: Sequence[str] = ()
+    name: str = ""
+    # The age of the record at the committed offset, for the `stuck_candidates`.
+    record_ages_ms: Mapping[TopicPartition, int] = field(default_factory=dict)
 
 
 def held_back(
@@ -114,9 +121,17 @@ def deleted_unread(
     }
 
 
+def stuck_candidates(group: GroupFacts, positions: Mapping[TopicPartition, int | None]) -> dict[TopicPartition, int]:
+    """The committed offsets that stay the same, although a member could read further."""
+    assigned = {key for assignment in group.assignments for key in assignment}
+    readable = assigned.intersection(group.lagging).difference(group.held_back, group.deleted, group.leaderless)
+    unchanged = {(each.topic, each.partition): each.offset for each in group.recent.unchanged}
+    return {key: offset for key, offset in unchanged.items() if key in readable and positions.get(key) == offset}
+
+
 def lag_causes(group: GroupFacts) -> list[Cause]:
     """The causes, with those first that stop the group."""
-    return [*_of_partitions(group), *_of_history(group.recent), *_of_members(group)]
+    return [*_of_partitions(group), *_of_stuck(group), *_of_history(group), *_of_members(group)]
 
 
 def start_text(*, is_shared: bool) -> str:
@@ -176,7 +191,39 @@ def _of_transaction(key: TopicPartition, held: HeldBack, holder: Holder | None) 
     )
 
 
-def _of_history(recent: Recent) -> Iterator[Cause]:
+def _of_stuck(group: GroupFacts) -> Iterator[Cause]:
+    stuck = []
+    for topic, index, offset, age_ms in group.recent.unchanged:
+        waiting_ms = min(age_ms, group.record_ages_ms.get((topic, index), 0))
+        if _time_with_members_ms(waiting_ms, group.recent.rebalances) >= UNCHANGED_MS_MIN:
+            stuck.append((topic, index, offset, waiting_ms))
+    if not stuck:
+        return
+    (topic, index, offset, waiting_ms), *others = sorted(stuck, key=lambda each: (-each[3], each))
+    also = f" It is also stuck in {_some((each[0], each[1]) for each in others)}." if others else ""
+    yield Cause(
+        CauseKind.STUCK,
+        f"The group is stuck at offset {offset} of {topic}-{index} for {duration_text(waiting_ms / 1000)}. Unless its "
+        "member commits less often, it fails at this record or one soon after it, so read its log. "
+        f"`millstream consume {topic} --partition {index} --from {offset} --max-messages 1` shows the record. To skip "
+        f"it for good, stop the members, and run `millstream groups reset-offsets {shlex.quote(group.name)} "
+        f"--topic {topic}:{index} --to-offset {offset + 1} --execute`.{also}",
+    )
+
+
+def _time_with_members_ms(last_ms: int, rebalances: Sequence[Event]) -> int:
+    """For how much of the `last_ms` the group has certainly had members. It has some now."""
+    total_ms = end_ms = 0
+    for index, event in enumerate(rebalances):
+        begin_ms = min(event.age_ms, last_ms)
+        if index == 0 or not event.is_departure:
+            total_ms += begin_ms - end_ms
+        end_ms = begin_ms
+    return total_ms + (last_ms - end_ms if not rebalances or rebalances[-1].is_departure else 0)
+
+
+def _of_history(group: GroupFacts) -> Iterator[Cause]:
+    recent = group.recent
     if recent.timeouts:
         yield Cause(
             CauseKind.MEMBER_TIMEOUTS,
@@ -184,7 +231,9 @@ def _of_history(recent: Recent) -> Iterator[Cause]:
             f"The last one was {event_text(recent.timeouts[0])}.",
         )
     # A group that only grows is starting, and one whose last change alone was a departure has been made smaller.
-    if any(each.is_departure for each in recent.rebalances[1:]):
+    departures = [each.reason for each in recent.rebalances[1:] if each.is_departure]
+    restarts = min(max(1, len(group.assignments)), RESTARTS_MAX)
+    if len(departures) > restarts or any("poll timeout" in each for each in departures):  # Java's client says so
         yield Cause(
             CauseKind.REBALANCES,
             f"The group rebalanced {_how_often(recent.rebalances)}, and members left. If they were not restarted, they "

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -13,6 +14,11 @@ from support.waiting import wait_until
 from millstream.broker.group_history import HISTORY_TAG, history_in
 from millstream.broker.security.client import login_with
 from millstream.protocol import ErrorCode
+from millstream.protocol.messages.committed_offsets import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+)
 from millstream.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
 from millstream.protocol.messages.groups import DescribeGroupsRequest
 
@@ -70,6 +76,30 @@ def test_visitor_sees_and_changes_only_the_permitted_parts_of_a_group(cluster: S
 
     bob.change(f"/groups/{group}/delete", confirm=group)
     assert cluster.console("admin").refusal(f"/groups/{group}")[0] == 404
+
+
+def test_unchanged_offsets_are_reported_only_for_topics_that_the_user_may_describe(cluster: SecuredCluster) -> None:
+    names = [cluster.create("stalled", 1), cluster.create("stalled-secretly", 1)]
+    group = cluster.group_at(OTHER, "stalled", names)
+    old = [OffsetCommitRequestPartition(committed_offset=1, commit_timestamp=round(time.time() * 1000) - 100_000)]
+    commit = OffsetCommitRequest(
+        group_id=group, topics=[OffsetCommitRequestTopic(name=name, partitions=old) for name in names]
+    )
+    joining = ConsumerGroupHeartbeatRequest(
+        group_id=group, member_id="one", rebalance_timeout_ms=1, subscribed_topic_names=names[:1], topic_partitions=[]
+    )
+    with RawClient(cluster.nodes[OTHER].bootstrap) as client:
+        assert not any(each.partitions[0].error_code for each in client.call(commit, version=1).topics)
+        assert client.call(joining, version=1).error_code == ErrorCode.NONE
+    cluster.allow("bob", "describe", "group", group)
+    cluster.allow("bob", "describe", "topic", "stalled")
+
+    with RawClient(f"127.0.0.1:{cluster.login_ports[OTHER]}") as client:
+        client.log_in(login_with("PLAIN", "bob", PASSWORD)("127.0.0.1"))
+        request = DescribeGroupsRequest(groups=[group], unknown_tagged_fields=[(HISTORY_TAG, b"")])
+        recent = history_in(client.call(request, version=5).groups[0].unknown_tagged_fields)
+
+    assert [each.topic for each in recent.unchanged] == ["stalled"]
 
 
 def test_group_of_the_consumer_protocol_is_hidden_if_one_of_its_topics_is(cluster: SecuredCluster) -> None:

@@ -7,7 +7,14 @@ from types import SimpleNamespace
 from support.groups.heartbeats import HeartbeatClient, settle
 from support.groups.world import REBALANCE_MS, SESSION_MS
 
-from millstream.broker.group_history import EVENTS_MAX, HISTORY_TAG, RECENT_MS, GroupHistory, history_in
+from millstream.broker.group_history import (
+    EVENTS_MAX,
+    HISTORY_TAG,
+    RECENT_MS,
+    UNCHANGED_MS_MIN,
+    GroupHistory,
+    history_in,
+)
 from millstream.broker.handlers import describe_groups
 from millstream.broker.request import RequestContext, Session
 from millstream.protocol import ApiKey
@@ -33,6 +40,17 @@ def test_member_that_leaves_is_reported_with_its_own_reason(world):
     assert (left.age_ms, left.is_departure, joined.is_departure) == (4000, True, False)
     assert recent(world).timeouts == ()
     assert recent(world, tags=()) is None
+
+
+def test_offset_is_reported_as_unchanged_since_its_first_commit(world):
+    [member] = world.stable_group()
+    for step in range(UNCHANGED_MS_MIN // 5000):
+        assert recent(world).unchanged == ()
+        member.commit(7, partitions=[0])
+        member.commit(step, partitions=[1])
+        world.advance(5000)
+
+    assert recent(world).unchanged == (("orders", 0, 7, UNCHANGED_MS_MIN),)
 
 
 def test_expired_session_is_a_timeout_and_a_rebalance(world):

@@ -4,8 +4,15 @@ from dataclasses import replace
 
 import pytest
 
-from millstream.broker.group_history import Event, Recent
-from millstream.broker.health.groups import GroupFacts, HeldBack, deleted_unread, held_back, lag_causes
+from millstream.broker.group_history import Event, Recent, Unchanged
+from millstream.broker.health.groups import (
+    GroupFacts,
+    HeldBack,
+    deleted_unread,
+    held_back,
+    lag_causes,
+    stuck_candidates,
+)
 
 ONE, TWO = ("orders", 0), ("orders", 1)
 BUSY = GroupFacts("Stable", False, [[ONE], [TWO]], [ONE, TWO], [], {}, {}, Recent(), {})
@@ -18,12 +25,24 @@ JOINED, LEFT = Event(9000, "joins"), Event(9000, "left", is_departure=True)
         {},
         {"recent": Recent((JOINED,) * 8)},
         {"recent": Recent((LEFT, JOINED))},
+        {"recent": Recent((JOINED, LEFT, JOINED)), "assignments": [[ONE, TWO]]},
+        {"recent": Recent((JOINED, LEFT) * 2)},
         {"state": "Empty", "assignments": [], "lagging": []},
         {"state": "Reconciling", "assignments": [[ONE], []]},
         {"is_shared": True, "assignments": [[ONE, TWO], [], []]},
         {"assignments": [[], []], "lagging": []},
     ],
-    ids=["slow", "started", "scaled down", "stopped at the end", "moving", "share group", "Kafka Connect"],
+    ids=[
+        "slow",
+        "started",
+        "scaled down",
+        "restarted",
+        "each restarted",
+        "stopped at the end",
+        "moving",
+        "share group",
+        "Kafka Connect",
+    ],
 )
 def test_ordinary_group_has_no_cause(changes):
     assert lag_causes(replace(BUSY, **changes)) == []
@@ -32,7 +51,8 @@ def test_ordinary_group_has_no_cause(changes):
 @pytest.mark.parametrize(
     ("changes", "kind", "words"),
     [
-        ({"recent": Recent((JOINED, LEFT))}, "rebalances", "2 times in the last 9 s"),
+        ({"recent": Recent((JOINED, LEFT) * 3)}, "rebalances", "6 times in the last 9 s"),
+        ({"recent": Recent((JOINED, replace(LEFT, reason="consumer poll timeout")))}, "rebalances", "2 times"),
         ({"recent": Recent((JOINED, LEFT) * 5)}, "rebalances", "at least 10 times"),
         ({"recent": Recent(timeouts=(Event(2000, "c was removed"),))}, "member_timeouts", "2 s ago: c was removed"),
         ({"state": "Empty", "assignments": []}, "no_members", "no members"),
@@ -50,6 +70,43 @@ def test_cause_is_named(changes, kind, words):
 
     assert cause.kind == kind
     assert words in cause.text
+
+
+@pytest.mark.parametrize(
+    ("record_s", "events_s", "is_stuck"),
+    [
+        pytest.param(300, [], True, id="without rebalances"),
+        pytest.param(300, [200], True, id="since its start"),
+        pytest.param(300, [5, -10], True, id="just restarted"),
+        pytest.param(300, [-5], True, id="just scaled down"),
+        pytest.param(60, [], False, id="new record in a quiet partition"),
+        pytest.param(300, [5], False, id="just started"),
+        pytest.param(300, [5, -400], False, id="started after a pause"),
+    ],
+)
+def test_group_is_stuck_when_members_have_left_a_record_waiting(record_s, events_s, is_stuck):
+    """`events_s` are the ages of rebalances, negative for a departure."""
+    events = tuple(Event(1000 * abs(each), "", is_departure=each < 0) for each in events_s)
+    recent = Recent(events, unchanged=(Unchanged(*TWO, 7, 3_600_000),))
+
+    causes = lag_causes(replace(BUSY, recent=recent, name="my group", record_ages_ms={TWO: 1000 * record_s}))
+
+    assert [each.kind for each in causes] == ["stuck"] * is_stuck
+    for cause in causes:
+        assert "at offset 7 of orders-1 for 5 min" in cause.text
+        assert "reset-offsets 'my group' --topic orders:1 --to-offset 8" in cause.text
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [{"assignments": [[TWO]]}, {"lagging": [TWO]}, {"held_back": {ONE: HeldBack(7, 9)}}, {"deleted": {ONE: 1}}],
+)
+def test_unchanged_offset_counts_only_while_a_member_could_read_further(changes):
+    group = replace(BUSY, recent=Recent(unchanged=(Unchanged(*ONE, 7, 100_000),)))
+
+    assert stuck_candidates(group, {ONE: 7}) == {ONE: 7}
+    assert stuck_candidates(group, {ONE: 8}) == {}
+    assert stuck_candidates(replace(group, **changes), {ONE: 7}) == {}
 
 
 def test_transaction_holds_back_only_groups_that_have_not_passed_it():

@@ -4,21 +4,35 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass
+from contextlib import closing, suppress
+from dataclasses import dataclass, replace
 
+from millstream.broker.client.record_ages import record_ages_ms
 from millstream.broker.extensions.console.gateway.nodes import ask_nodes
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.groups.group_members import GroupMembers
+from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.extensions.console.transactions import transaction_list
 from millstream.broker.group_history import Event, Recent
 from millstream.broker.handler_support.end_offsets import list_offsets
-from millstream.broker.health.groups import Cause, GroupFacts, Holder, deleted_unread, held_back, lag_causes
+from millstream.broker.health.groups import (
+    Cause,
+    GroupFacts,
+    Holder,
+    deleted_unread,
+    held_back,
+    lag_causes,
+    stuck_candidates,
+)
 from millstream.broker.metadata import NO_LEADER
 from millstream.broker.network import PeerConnection
-from millstream.broker.security import DESCRIBE_TOPIC
+from millstream.broker.network.http import HttpError
+from millstream.broker.security import DESCRIBE_TOPIC, READ_TOPIC
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
+
+READ_TIMEOUT_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +46,7 @@ class GroupCauses:
 
 async def group_causes(
     visitor: Visitor,
+    name: str,
     group: GroupMembers,
     positions: Mapping[TopicPartition, int | None],
     lagging_ends: Mapping[TopicPartition, int],
@@ -76,7 +91,14 @@ async def group_causes(
         missing_topics=sorted(
             name for name in group.subscribed if visitor.may(DESCRIBE_TOPIC, name) and visitor.view.topic(name) is None
         ),
+        name=name,
     )
+    waiting = {key: at for key, at in stuck_candidates(facts, positions).items() if visitor.may(READ_TOPIC, key[0])}
+    if waiting:
+        # A quota can refuse the reading.
+        with closing(visitor.blocking_client(READ_TIMEOUT_S)) as client, suppress(HttpError):
+            ages_ms = await on_own_thread(lambda: record_ages_ms(client, waiting, lagging_ends))
+            facts = replace(facts, record_ages_ms=ages_ms)
     return GroupCauses(lag_causes(facts), recent.rebalances, recent.timeouts)
 
 

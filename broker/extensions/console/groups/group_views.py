@@ -187,7 +187,7 @@ class GroupReader:
             answers = await ask_nodes([group.coordinator], visitor.connect, ask, "The newest offsets", notes)
             return answers[0][0].offsets.committed if answers else {}
 
-        causes = await group_causes(visitor, members, positions, ends, current_positions, notes)
+        causes = await group_causes(visitor, name, members, positions, ends, current_positions, notes)
         return group, GroupList([group], notes), causes
 
     async def _one(self, visitor: Visitor, name: str, notes: list[str]) -> tuple[GroupView, GroupMembers]:

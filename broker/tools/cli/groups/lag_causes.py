@@ -5,13 +5,14 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from itertools import islice
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import GroupDescription, existing_partitions, missing_topics
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
+from millstream.broker.client.record_ages import record_ages_ms
 from millstream.broker.client.share_groups import share_offsets
 from millstream.broker.client.transactions import describe_transaction, list_transactions, open_transactions
 from millstream.broker.group_history import Recent
@@ -24,6 +25,7 @@ from millstream.broker.health.groups import (
     event_text,
     held_back,
     lag_causes,
+    stuck_candidates,
 )
 from millstream.broker.tools.cli.output import say
 from millstream.protocol import KafkaError, TopicPartition
@@ -39,7 +41,8 @@ class Explanation:
     has_lag: bool
 
     def as_json(self) -> dict[str, object]:
-        history = {"rebalances": None, "timeouts": None} if self.recent is None else asdict(self.recent)
+        recent = {} if self.recent is None else asdict(self.recent)
+        history = {key: recent.get(key) for key in ("rebalances", "timeouts")}
         return {"causes": [asdict(cause) for cause in self.causes], **history}
 
     def say(self) -> None:
@@ -78,7 +81,9 @@ def explain(
         recent=group.recent or Recent(),
         deleted=deleted,
         missing_topics=missing_topics(client, group.subscribed - {topic for topic, _ in has_leader}),
+        name=group.group,
     )
+    facts = replace(facts, record_ages_ms=record_ages_ms(client, stuck_candidates(facts, positions), ends))
     return Explanation(lag_causes(facts), group.recent, bool(lagging))
 
 

@@ -96,7 +96,7 @@ def test_member_that_keeps_leaving_is_noticed_while_the_group_is_stable(cluster,
     cluster.create_topic("evicted", partitions=1)
     deliver(producer(cluster.bootstrap), "evicted", [{"value": b"slow"}])
 
-    for is_last in (False, True):
+    for is_last in (False, False, True):
         with closing(consumer(cluster.bootstrap, group_id="evicted", enable_auto_commit=False)) as member:
             member.subscribe(["evicted"])
             wait_until(lambda member=member: member.poll(0.01) or member.assignment())

@@ -1,0 +1,46 @@
+"""For how long the next records of a group have waited. Only the headers of batches are read."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from itertools import islice
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.consumer import Progress, fetch_once
+from millstream.broker.client.errors import ClientError
+from millstream.protocol import KafkaError, ProtocolError, TopicPartition
+from millstream.protocol.records import BatchHeader
+
+PARTITIONS_MAX = 100
+# How many transaction markers and aborted batches may come before the record.
+SKIPPED_BATCHES_MAX = 16
+
+
+def record_ages_ms(
+    client: Client, offsets: Mapping[TopicPartition, int], ends: Mapping[TopicPartition, int]
+) -> dict[TopicPartition, int]:
+    """The age of the first committed batch from each offset on. It is missing if there is none, or it is unreadable."""
+    ages = {}
+    with suppress(ClientError):
+        for key, offset in islice(offsets.items(), PARTITIONS_MAX):
+            with suppress(KafkaError, ProtocolError):
+                if (header := _next_batch(client, key, offset, ends[key])) is not None:
+                    ages[key] = round(time.time() * 1000) - header.max_timestamp
+    return ages
+
+
+def _next_batch(client: Client, key: TopicPartition, offset: int, end: int) -> BatchHeader | None:
+    headers: list[BatchHeader] = []
+
+    def note(header: BatchHeader) -> bool:
+        headers.append(header)
+        return False
+
+    progress = Progress({key: offset}, {key: end}, read_committed=True, partition_bytes=1, is_wanted=note)
+    for _ in range(SKIPPED_BATCHES_MAX + 1):
+        if headers or progress.idle_s or not progress.unfinished():
+            break
+        list(fetch_once(client, progress, [key]))
+    return headers[0] if headers else None
