@@ -29,12 +29,14 @@ MODULES = (
     "millstream.broker.log.replica.pending_batches",
     "millstream.protocol.produce_bytes",
     "millstream.protocol.records.decoding",
+    "millstream.protocol.records.encoding",
     "millstream.protocol.records.plain_batch",
     "millstream.protocol.records.filtering",
     "millstream.broker.log.cleaning.compaction_rules",
     "millstream.broker.network.fast_routes",
     "millstream.broker.partition.offset_waiters",
     "millstream.broker.platform.write_loop",
+    "millstream.protocol.partitioner",
 )
 # If this environment variable is not empty, the Python sources run instead of the compiled modules.
 NO_EXTENSIONS = "MILLSTREAM_NO_EXTENSIONS"

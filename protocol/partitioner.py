@@ -1,4 +1,7 @@
-"""The hash with which Kafka's Java client chooses the partition of a key: 32-bit murmur2."""
+"""The hash with which Kafka's Java client chooses the partition of a key: 32-bit murmur2.
+
+This module is compiled if possible, with the types in partitioner.pxd.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +17,14 @@ def partition_of(key: bytes, partition_count: int) -> int:
 def murmur2(data: bytes) -> int:
     length = len(data)
     value = (_SEED ^ length) & _MASK
-    for position in range(0, length - length % 4, 4):
-        word = int.from_bytes(data[position : position + 4], "little") * _MULTIPLIER & _MASK
+    for at in range(0, length - length % 4, 4):
+        word = data[at + 3]
+        word = (word << 24 | data[at + 2] << 16 | data[at + 1] << 8 | data[at]) * _MULTIPLIER & _MASK
         word = (word ^ word >> 24) * _MULTIPLIER & _MASK
         value = (value * _MULTIPLIER & _MASK) ^ word
     if length % 4:
-        value = (value ^ int.from_bytes(data[length - length % 4 :], "little")) * _MULTIPLIER & _MASK
+        for at in range(length % 4):
+            value ^= data[length - length % 4 + at] << 8 * at
+        value = value * _MULTIPLIER & _MASK
     value = (value ^ value >> 13) * _MULTIPLIER & _MASK
     return value ^ value >> 15

@@ -9,7 +9,7 @@ import socket
 import ssl
 import struct
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
@@ -68,6 +68,8 @@ class Connection:
     _is_in_request = False
     # The process that owns the socket, if there is one.
     _pid: int | None = None
+    # Reads the response to a request of `start`, until that has happened.
+    _receive_started: Callable[[], object] | None = None
 
     def __init__(
         self,
@@ -133,14 +135,37 @@ class Connection:
 
         `extra_wait_s` is added to the timeout. JoinGroup needs it: the broker waits for the group's other members.
         """
+        return self.start(request, response_class, max_version=max_version, extra_wait_s=extra_wait_s)()
+
+    def start(
+        self, request: Request, response_class: type[R], *, max_version: int | None = None, extra_wait_s: float = 0.0
+    ) -> Callable[[], R]:
+        """Like `send`, but returns a function that waits for the response.
+
+        The connection stays usable: its next request first reads this response, and keeps it for that function."""
+        if self._receive_started is not None:
+            self._receive_started()
         with _lost(self.address):
             self._socket.settimeout(self._timeout_s + extra_wait_s + max(0.0, self._muted_until_s - monotonic_s()))
         if monotonic_s() >= self._next_login_s:
             self._log_in()
-        response = self._exchange(request, response_class, self.version(_api_of(request), max_version=max_version))
-        if throttle_ms := getattr(response, "throttle_time_ms", 0):
-            self._muted_until_s = monotonic_s() + min(throttle_ms / 1000, THROTTLE_S_MAX)
-        return response
+        header = self._next_header(request, self.version(_api_of(request), max_version=max_version))
+        response: R | None = None
+
+        def receive() -> R:
+            nonlocal response
+            if response is None:
+                with self._request():
+                    self._receive_started = None
+                    response = _receive(self._socket, response_class, header)
+                if throttle_ms := getattr(response, "throttle_time_ms", 0):
+                    self._muted_until_s = monotonic_s() + min(throttle_ms / 1000, THROTTLE_S_MAX)
+            return response
+
+        with self._request():
+            _write(self._socket, request, header)
+            self._receive_started = receive
+        return receive
 
     def send_without_response(self, request: Request, *, max_version: int | None = None) -> None:
         """Send a Produce request with acks=0, which has no response."""
@@ -286,6 +311,10 @@ def _api_versions(exchange: _Exchange, address: str) -> dict[int, tuple[int, int
 def _exchange(connected: socket.socket, request: Request, response_class: type[R], header: RequestHeader) -> R:
     """Send a request and read its response. Raises OSError if the connection is lost."""
     _write(connected, request, header)
+    return _receive(connected, response_class, header)
+
+
+def _receive(connected: socket.socket, response_class: type[R], header: RequestHeader) -> R:
     (size,) = _SIZE.unpack(_read(connected, _SIZE.size))
     if not 4 <= size <= RESPONSE_BYTES_MAX:
         host, port, *_ = connected.getpeername()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import time
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
@@ -28,12 +29,13 @@ from millstream.protocol.records import (
     BatchHeader,
     Buffer,
     ControlType,
-    Record,
+    RecordColumns,
     is_legacy,
     read_batch_header,
+    read_columns,
     read_control_type,
     read_message_set,
-    read_records,
+    read_record_block,
     verify_crc,
 )
 
@@ -42,12 +44,14 @@ FETCH_BY_NAME_MAX_VERSION = 12
 FETCH_BYTES = 50 * 1024 * 1024
 PARTITION_BYTES = 4 * 1024 * 1024
 DECOMPRESSED_BYTES_MAX = 1 << 30
+# Consecutive batches of a partition are yielded together, until their records have this size.
+BLOCK_BYTES = 128 * 1024
 MAX_WAIT_MS = 500
 # The position of a batch's length field. The length counts only the bytes after this field.
 _LENGTH_POSITION = 8
 
 
-Batches = Iterator[tuple[TopicPartition, list[Record]]]
+Batches = Iterator[tuple[TopicPartition, RecordColumns]]
 
 
 @dataclass(slots=True)
@@ -83,9 +87,9 @@ class Progress:
 
 
 def consume(client: Client, progress: Progress) -> Batches:
-    """Yields a partition and its records, batch by batch, until all partitions are at their end.
+    """Yields a partition and a block of its records, until all partitions are at their end.
 
-    The position in `progress` moves past a batch only when the caller asks for the next one.
+    The position in `progress` moves past a block only when the caller asks for the next one.
     """
     while not progress.has_timed_out and (partitions := progress.unfinished()):
         yield from fetch_once(client, progress, partitions)
@@ -196,39 +200,48 @@ def _check(progress: Progress, partition: TopicPartition, data: PartitionData) -
     check(data.error_code, None, about=name)
 
 
-def _records(
-    progress: Progress, partition: TopicPartition, data: PartitionData
-) -> Iterator[tuple[TopicPartition, list[Record]]]:
+def _records(progress: Progress, partition: TopicPartition, data: PartitionData) -> Batches:
     """The records of one response, from the current position. The last batch may be incomplete; it is fetched again."""
     aborted = AbortedRecords(data.aborted_transactions or ())
-    for records, next_offset in _batches(data.records or b"", aborted, progress.is_wanted):
-        start, end = progress.positions[partition], progress.ends.get(partition, next_offset)
-        wanted = [record for record in records if start <= record.offset < end]
-        if wanted:
-            yield partition, wanted
+    for records, next_offset in _blocks(data.records or b"", aborted, progress.is_wanted):
         # An end can be inside a batch, and a group must not commit the records after it.
-        progress.positions[partition] = max(start, min(end, next_offset))
+        start, end = progress.positions[partition], min(progress.ends.get(partition, next_offset), next_offset)
+        first, stop = bisect_left(records.offsets, start), bisect_left(records.offsets, end)
+        if first < stop:
+            yield partition, records if stop - first == len(records) else records[first:stop]
+        progress.positions[partition] = max(start, end)
 
 
-def _batches(
+def _blocks(
     data: Buffer, aborted: AbortedRecords, is_wanted: Callable[[BatchHeader], bool] | None
-) -> Iterator[tuple[list[Record], int]]:
-    """Yields the records of each complete batch, and the offset after the batch.
+) -> Iterator[tuple[RecordColumns, int]]:
+    """Yields the records of consecutive batches, and the offset after the last batch that was read completely.
 
-    The list of records is empty for transaction markers, aborted batches, and batches that `is_wanted` rejects."""
-    for position, end in complete_batches(data):
-        if is_legacy(data, position):
-            # Before Kafka 4.0, topics can have messages in the formats of older releases.
-            records = read_message_set(data[position:end], decompressed_bytes_max=DECOMPRESSED_BYTES_MAX).records
-            yield records, records[-1].offset + 1
-        else:
-            header = read_batch_header(data, position)
-            verify_crc(data, position, header)
-            if aborted.contain(data, position, header) or header.is_control or (is_wanted and not is_wanted(header)):
-                yield [], header.next_offset
+    It leaves out transaction markers, aborted batches, and batches that `is_wanted` rejects."""
+    records, size, next_offset = RecordColumns(), 0, 0
+    try:
+        for position, end in complete_batches(data):
+            if is_legacy(data, position):
+                # Before Kafka 4.0, topics can have messages in the formats of older releases.
+                messages = read_message_set(data[position:end], decompressed_bytes_max=DECOMPRESSED_BYTES_MAX).records
+                yield records, next_offset
+                records, size, next_offset = RecordColumns.of(messages), BLOCK_BYTES, messages[-1].offset + 1
             else:
-                found = read_records(data, position, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)
-                yield found, header.next_offset
+                header = read_batch_header(data, position)
+                verify_crc(data, position, header)
+                is_hidden = aborted.contain(data, position, header) or header.is_control
+                if not is_hidden and (is_wanted is None or is_wanted(header)):
+                    block = read_record_block(data, position, header, DECOMPRESSED_BYTES_MAX)
+                    read_columns(block, header, records)
+                    size += len(block)
+                next_offset = header.next_offset
+            if size >= BLOCK_BYTES:
+                yield records, next_offset
+                records, size = RecordColumns(), 0
+    except KafkaError:
+        yield records, next_offset  # the records before a damaged batch
+        raise
+    yield records, next_offset
 
 
 def complete_batches(data: Buffer) -> Iterator[tuple[int, int]]:

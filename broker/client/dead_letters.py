@@ -23,7 +23,6 @@ import zlib
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
@@ -261,10 +260,9 @@ class DeadLetterQueue:
         producer = self._producers.get(source[0])
         if producer is None:
             producer = self._producers[source[0]] = Producer(self._client, source[0], compresses_too_large=True)
-        return producer.write_all(
-            partial(producer.add, record.key, record.value, record.headers, partition=source[1], number=number)
-            for number, record in records.items()
-        )
+        for number, record in records.items():
+            producer.add(record.key, record.value, record.headers, partition=source[1], number=number)
+        return producer.drain()
 
     def _records(self, source: TopicPartition, letters: Iterable[DeadLetter]) -> dict[int, Record]:
         """The record to write back for each dead letter, keyed by the letter's offset.

@@ -15,6 +15,10 @@ class InvalidArgument(ClientError):
     """What the user has typed is wrong for every cluster, so a retry cannot help."""
 
 
+class InvalidRecord(ClientError):
+    """A record cannot be written as it was given."""
+
+
 class UnknownTopic(ClientError):
     """The topic does not exist."""
 

@@ -15,12 +15,14 @@ Keys that fit neither partitioner are usual in other topics: after more partitio
 from __future__ import annotations
 
 import zlib
+from collections.abc import Iterable
 from enum import StrEnum
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.new_records import NewRecords
 from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ResourceType
@@ -44,6 +46,11 @@ class Partitioner(StrEnum):
     def partition_of(self, key: bytes, partition_count: int) -> int:
         return partition_of(key, partition_count) if self is Partitioner.JAVA else zlib.crc32(key) % partition_count
 
+    def partitions_of(self, keys: Iterable[bytes | None], partition_count: int, without_key: int) -> list[int]:
+        if self is Partitioner.JAVA:
+            return [without_key if key is None else partition_of(key, partition_count) for key in keys]
+        return [without_key if key is None else zlib.crc32(key) % partition_count for key in keys]
+
 
 class PartitionerCheck:
     """Checks an existing topic for a user who has chosen neither a partitioner nor partitions."""
@@ -59,6 +66,19 @@ class PartitionerCheck:
         if is_tombstone not in self._refusals:
             self._refusals[is_tombstone] = self._check(is_tombstone=is_tombstone)
         return self._refusals[is_tombstone]
+
+    def refused_among(self, records: NewRecords, *, as_tombstones: bool = False) -> tuple[int, str] | None:
+        """The number of a record that Java's partitioner must not place, and the reason. None if there is none."""
+        numbers, keys, values, _, partitions, _ = records
+        if None not in partitions or (not any(keys) and keys.count(None) == len(keys)):
+            return None
+        for is_tombstone in [True] if as_tombstones else [False] if all(values) else [False, True]:
+            for number, key, value, partition in zip(numbers, keys, values, partitions, strict=True):
+                if key is not None and partition is None and (as_tombstones or is_tombstone == (value is None)):
+                    if reason := self.refusal(is_tombstone=is_tombstone):
+                        return number, reason
+                    break
+        return None
 
     def _check(self, *, is_tombstone: bool) -> str:
         topic, partitions = self._topic, self._client.partitions(self._topic)
@@ -93,7 +113,7 @@ class PartitionerCheck:
         """librdkafka sends an empty key to any partition, so these are left out."""
         progress.partition_bytes, progress.idle_s_max = SAMPLE_FETCH_BYTES, self._client.bootstrap.timeout_s
         batches = consume(self._client, progress)
-        keys = {(each.key, index) for (_, index), records in batches for each in records if each.key}
+        keys = {(key, index) for (_, index), records in batches for key in records.keys if key}
         if progress.has_timed_out:
             raise ClientError("no records have arrived in time")
         return keys

@@ -1,6 +1,8 @@
 """Producer for one topic: batching, partitioning, and retries.
 
-With acks=all it is an idempotent producer, if the broker supports that: a retry then never writes records twice.
+Records are encoded when they are added, while the brokers write the previous ones. Each partition has at most one batch
+in flight, so a retry cannot change their order. With acks=all it is an idempotent producer, if the broker supports
+that: a retry then never writes records twice.
 
 If a broker refuses single records, the others of their batch are written. This way, the caller knows exactly which
 records are missing.
@@ -9,27 +11,44 @@ records are missing.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import accumulate, chain
-from typing import NamedTuple
+from collections import deque
+from collections.abc import Callable, Container, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple, NoReturn, cast
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
-from millstream.broker.client.errors import ClientError, TimedOut, Unreachable, check
+from millstream.broker.client.errors import ClientError, InvalidRecord, TimedOut, Unreachable, check
+from millstream.broker.client.new_records import NewRecords
 from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.requests import produce_request
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from millstream.protocol.messages.produce import ACKS_ALL, PartitionProduceResponse, ProduceResponse
 from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
-from millstream.protocol.records import Compression, Header, Record, build_batch
+from millstream.protocol.records import (
+    BatchHeader,
+    Compression,
+    Header,
+    Record,
+    RecordColumns,
+    RecordEncoder,
+    assemble,
+    compress,
+    distribute,
+    read_columns,
+)
 
 # The last Produce version that names topics. Later ones identify them by id.
 PRODUCE_BY_NAME_MAX_VERSION = 12
 NO_TOPIC_ID = bytes(16)
 
 # Must stay below the broker's message.max.bytes, which is 1 MiB by default.
-BATCH_BYTES = 512 * 1024
+BATCH_BYTES_MAX = 1_000_000
+# Records without a key go to one partition until they have this size, or until a flush, and then to the next one.
+STICKY_BYTES = 512 * 1024
+# The collected records are sent when they have this size. It doubles each time, up to the maximum.
+FIRST_SEND_BYTES, SEND_BYTES_MAX = 256 * 1024, 4 * 1024 * 1024
 RECORD_OVERHEAD_BYTES = 32
 HEADER_OVERHEAD_BYTES = 10
 # The next codec to try for a record that the broker refuses as too large. gzip comes first, because all consumers read
@@ -37,23 +56,25 @@ HEADER_OVERHEAD_BYTES = 10
 STRONGER_COMPRESSION = {Compression.NONE: Compression.GZIP, Compression.GZIP: Compression.ZSTD}
 
 
-class InvalidRecord(ClientError):
-    """A record cannot be written as it was given."""
+class MissingPartition(InvalidRecord):
+    """The record with this `number` names a partition that the topic lacks."""
+
+    def __init__(self, number: int, topic: str, partition: int | None) -> None:
+        super().__init__(
+            f"topic {topic} has no partition {partition}: add partitions with "
+            f"`millstream topics alter {topic} --partitions NUMBER`, or choose one with --partition"
+        )
+        self.number = number
 
 
 class RecordsRefused(Exception):
     """The broker has refused some records, and written the rest.
 
-    `reasons` says why, keyed by the `number` that each record was given in `Producer.add`."""
+    `reasons` says why, keyed by the number that the caller has given each record."""
 
     def __init__(self, reasons: Mapping[int, str]) -> None:
         super().__init__(f"{len(reasons)} records were refused. The first: {next(iter(reasons.values()))}")
         self.reasons = reasons
-
-
-class _Collected(NamedTuple):
-    number: int
-    record: Record
 
 
 class _BatchLimit(NamedTuple):
@@ -66,13 +87,59 @@ class _BatchLimit(NamedTuple):
     refused_bytes: int
 
 
+class _Batches:
+    """The batches that no broker has acknowledged, in order, by partition."""
+
+    def __init__(self) -> None:
+        self.queues: dict[int, deque[RecordEncoder]] = {}
+        self.limits: dict[int, _BatchLimit] = {}
+        # The last batch of each queue, unless it was sent.
+        self._open: dict[int, RecordEncoder] = {}
+
+    def append(self, records: NewRecords, partitions: Sequence[int], timestamps: Sequence[int]) -> None:
+        columns = partitions, records.numbers, timestamps, records.keys, records.values, records.headers
+        index = 0
+        while (index := distribute(self._open, index, *columns)) < len(partitions):
+            partition = partitions[index]
+            limit = self.limits.get(partition)
+            batch = RecordEncoder(timestamps[index], BATCH_BYTES_MAX if limit is None else limit.record_bytes)
+            self._open[partition] = batch
+            self.queues.setdefault(partition, deque()).append(batch)
+
+    def first(self, partition: int) -> RecordEncoder:
+        """The batch to send. It gets no further records, because a retry must send the same ones."""
+        batch = self.queues[partition][0]
+        if self._open.get(partition) is batch:
+            del self._open[partition]
+        return batch
+
+    def remove_first(self, partition: int) -> None:
+        self.queues[partition].popleft()
+        if not self.queues[partition]:
+            del self.queues[partition]
+
+    def rebuild(self, partition: int, without: Container[int] = ()) -> None:
+        """Encode the batches of a partition again, within its limit, and without the records at these indexes.
+
+        Call it only with a response for this partition, which shows that none of the batches is written."""
+        old = RecordColumns()
+        numbers: list[int] = []
+        self._open.pop(partition, None)
+        for batch in self.queues.pop(partition):
+            read_columns(bytes(batch.data), _header_of(batch), old)
+            numbers += batch.numbers
+        records = NewRecords(numbers, old.keys, old.values, old.headers, [partition] * len(old), old.timestamps)
+        kept = records.where([index not in without for index in range(len(old))])
+        self.append(kept, [partition] * len(kept.numbers), _timestamps_of(kept))
+
+
 class Producer:
-    """Collects records in batches. `flush` sends them and waits for the acknowledgements.
+    """Collects records in batches, and sends them when there are enough. `flush` sends the rest.
 
     Ask `PartitionerCheck` and `RetentionCheck` before you add the records of a user.
 
     With `compresses_too_large`, a record that the topic refuses for its size is sent again with compression.
-    `collected_count_max` limits the memory for small records. It does not change their partitions."""
+    The producer holds about twice `send_bytes_max`."""
 
     def __init__(
         self,
@@ -84,7 +151,7 @@ class Producer:
         partition: int | None = None,
         partitioner: Partitioner = Partitioner.JAVA,
         compresses_too_large: bool = False,
-        collected_count_max: int | None = None,
+        send_bytes_max: int = SEND_BYTES_MAX,
     ) -> None:
         self._client = client
         self._topic = topic
@@ -92,20 +159,19 @@ class Producer:
         self._compression = compression
         self._compresses_too_large = compresses_too_large
         [found] = client.topics([topic], create=True)
-        known = sorted(partition.partition_index for partition in found.partitions)
         # Produce by topic id where possible. By name, records could go to a new topic of the same name after a
         # deletion.
         self._topic_id = found.topic_id
         self._max_version = PRODUCE_BY_NAME_MAX_VERSION if found.topic_id == NO_TOPIC_ID else None
-        self._partitions = known if partition is None else [partition]
-        self._has_fixed_partition = partition is not None
+        self._partition_count = len(found.partitions)
+        self._fixed_partition = partition
         self._partitioner = partitioner
-        self._sticky_partition = 0
-        self._collected: dict[int, list[_Collected]] = {}
+        self._sticky_partition = self._sticky_bytes = 0
+        self._batches = _Batches()
         self._collected_bytes = 0
-        self._collected_count, self._collected_count_max = 0, collected_count_max
-        # A limit changes only with a response for its partition, because a retry must send the same batch.
-        self._batch_limits: dict[int, _BatchLimit] = {}
+        self._send_bytes, self._send_bytes_max = min(FIRST_SEND_BYTES, send_bytes_max), send_bytes_max
+        # For each request in flight, a function that waits for its response and handles it.
+        self._awaited: list[Callable[[], None]] = []
         self._refused: dict[int, str] = {}
         # Idempotence needs acks=all and a broker that supports InitProducerId.
         self._producer_id, self._producer_epoch = -1, -1
@@ -117,6 +183,13 @@ class Producer:
         self.written_count = 0
         self.value_bytes = 0
         self.last_offsets: dict[int, int] = {}
+        # The highest number of a record that was sent.
+        self.last_sent = 0
+
+    @property
+    def has_refusals(self) -> bool:
+        """Whether the next `flush` raises RecordsRefused."""
+        return bool(self._refused)
 
     def add(
         self,
@@ -128,54 +201,48 @@ class Producer:
         timestamp: int | None = None,
         number: int = 0,
     ) -> None:
-        """Add a record to its batch. Flushes when `BATCH_BYTES` have been collected.
+        """`add_all` for one record."""
+        self.add_all(NewRecords([number], [key], [value], [headers], [partition], [timestamp]))
 
-        `partition` is ignored if this producer writes to a single one. The default `timestamp` is the current time.
-        `number` identifies the record in RecordsRefused. Raises InvalidRecord if the partition does not exist."""
-        if partition is None or self._has_fixed_partition:
-            partition = self._partition_of(key)
-        elif partition not in self._partitions:
-            raise InvalidRecord(
-                f"topic {self._topic} has no partition {partition}: add partitions with "
-                f"`millstream topics alter {self._topic} --partitions NUMBER`, or choose one with --partition"
-            )
-        if timestamp is None:
-            timestamp = time.time_ns() // 1_000_000
-        record = Record(0, timestamp, key, value, list(headers))
-        self._collected.setdefault(partition, []).append(_Collected(number, record))
-        size = len(key or b"") + len(value or b"")
-        self.value_bytes += size
-        self._collected_bytes += size + RECORD_OVERHEAD_BYTES
-        self._collected_count += 1
-        if self._collected_bytes >= BATCH_BYTES:
-            self.flush()
-        elif self._collected_count == self._collected_count_max:
-            self._send_collected()
+    def add_all(self, records: NewRecords) -> None:
+        """Add records to their batches. Their partitions are ignored if this producer writes to a single one.
+
+        Raises MissingPartition after it has added the records before, or KafkaError if a broker refuses a batch."""
+        count = len(records.numbers)
+        value_bytes = sum(map(len, filter(None, records.keys))) + sum(map(len, filter(None, records.values)))
+        size = value_bytes + count * RECORD_OVERHEAD_BYTES
+        if size > STICKY_BYTES and count > 1:
+            self.add_all(records.part(0, count // 2))
+            self.add_all(records.part(count // 2, count))
+            return
+        self._batches.append(records, self._partitions_of(records), _timestamps_of(records))
+        self.value_bytes += value_bytes
+        self._sticky_bytes += size
+        if self._sticky_bytes >= STICKY_BYTES:
+            self._leave_sticky_partition()
+        self._collected_bytes += size
+        # A queue of three has a batch in flight, a full one, and one that gets records.
+        while self._collected_bytes >= self._send_bytes or max(map(len, self._batches.queues.values()), default=0) > 2:
+            self._send_bytes = min(2 * self._send_bytes, self._send_bytes_max)
+            if self._awaited:
+                self._client.retry(self._exchange)
+            self._start()
 
     def flush(self) -> None:
-        """Send the collected records. Raises RecordsRefused, or KafkaError if a broker refuses whole batches."""
-        if not self._collected_bytes:
-            return
-        self._send_collected()
-        self._collected_bytes = 0
-        # Sticky partitioning: records without a key go to one partition until the batch is sent, then to the next.
-        self._sticky_partition += 1
-        if self._refused:
-            refused, self._refused = self._refused, {}
-            raise RecordsRefused(dict(sorted(refused.items())))
+        """Send all records, and wait for their acknowledgements.
 
-    def write_all(self, additions: Iterable[Callable[[], None]]) -> dict[int, str]:
-        """Add many records, and flush. Each of `additions` is a function that calls `add` for one record.
+        Raises RecordsRefused, or KafkaError if a broker refuses whole batches."""
+        if refused := self.drain():
+            raise RecordsRefused(refused)
 
-        Returns the reason for each refused record, keyed by the `number` passed to `add`. Raises what `add` and `flush`
-        raise, except for RecordsRefused."""
-        refused: dict[int, str] = {}
-        for step in chain(additions, [self.flush]):
-            try:
-                step()
-            except RecordsRefused as error:
-                refused |= error.reasons
-        return refused
+    def drain(self) -> dict[int, str]:
+        """Like `flush`, but returns the reasons of RecordsRefused."""
+        while self._batches.queues:
+            self._client.retry(self._exchange)
+        if self._sticky_bytes:
+            self._leave_sticky_partition()
+        refused, self._refused = self._refused, {}
+        return dict(sorted(refused.items()))
 
     def confirm(self) -> bool:
         """Wait until the brokers have handled the records with acks=0. Raises ClientError if some may be missing.
@@ -195,126 +262,149 @@ class Producer:
                 ) from None
         return is_confirmed
 
-    def unacknowledged(self) -> list[int]:
-        """The records that may be unwritten after `flush` has failed, each as the `number` passed to `add`."""
-        return [each.number for collected in self._collected.values() for each in collected]
+    def first_unwritten(self) -> int | None:
+        """After a failure, the lowest number of a record that is refused or not acknowledged."""
+        waiting = [batch.numbers[0] for queue in self._batches.queues.values() for batch in queue if batch.numbers]
+        return min([*waiting, *self._refused], default=None)
 
-    def _partition_of(self, key: bytes | None) -> int:
-        if key is None:
-            return self._partitions[self._sticky_partition % len(self._partitions)]
-        return self._partitions[self._partitioner.partition_of(key, len(self._partitions))]
+    def _partitions_of(self, records: NewRecords) -> Sequence[int]:
+        keys, given, count = records.keys, records.partitions, self._partition_count
+        if self._fixed_partition is not None:
+            return [self._fixed_partition] * len(keys)
+        if (index := records.first_outside(count)) is not None:
+            self.add_all(records.part(0, index))
+            raise MissingPartition(records.numbers[index], self._topic, given[index])
+        if not (unplaced := given.count(None)):
+            return cast("Sequence[int]", given)
+        chosen = self._partitioner.partitions_of(keys, count, self._sticky_partition)
+        if unplaced < len(given):
+            return [other if own is None else own for own, other in zip(given, chosen, strict=True)]
+        return chosen
 
-    def _next_batch(self, partition: int) -> list[_Collected]:
-        collected = self._collected[partition]
-        if (limit := self._batch_limits.get(partition)) is not None:
-            for count, size in enumerate(accumulate(size_of(each.record) for each in collected)):
-                if count and size > limit.record_bytes:
-                    return collected[:count]
-        return collected
+    def _leave_sticky_partition(self) -> None:
+        self._sticky_partition, self._sticky_bytes = (self._sticky_partition + 1) % self._partition_count, 0
+
+    def _exchange(self) -> None:
+        """Handle the responses to the requests in flight, or to new ones. Raises the error of one of them."""
+        if not self._awaited:
+            self._start()
+        awaited, self._awaited = self._awaited, []
+        # A retry may close all connections. Without idempotence, an unread response would then cause duplicates.
+        _call_all(awaited)
+
+    def _start(self) -> None:
+        """Send the first batch of each partition. A failure is raised with the responses, so that it is retried."""
+        self._collected_bytes = 0
+        try:
+            for connection, led in self._client.by_leader([(self._topic, each) for each in self._batches.queues]):
+                batches = {one: self._encoded(one[1]) for one in led}
+                request = produce_request(
+                    batches,
+                    acks=self._acks,
+                    timeout_ms=self._client.timeout_ms,
+                    topic_ids={self._topic: self._topic_id},
+                )
+                if self._acks == 0:
+                    connection.send_without_response(request, max_version=self._max_version)
+                    self._unconfirmed.add(connection)
+                    for _, partition in led:
+                        self._remove_written(partition)
+                else:
+                    receive = connection.start(request, ProduceResponse, max_version=self._max_version)
+                    sizes = {partition: len(batch) for (_, partition), batch in batches.items()}
+                    self._awaited.append(partial(self._handle_response, receive, sizes))
+        except (Unreachable, KafkaError) as error:
+            self._awaited.append(partial(_raise, error))
 
     def _encoded(self, partition: int) -> bytes:
-        records = [each.record for each in self._next_batch(partition)]
-        for offset, record in enumerate(records):
-            record.offset = offset
-        return build_batch(
-            records,
-            compression=self._compression,
-            producer_id=self._producer_id,
-            producer_epoch=self._producer_epoch,
-            base_sequence=self._sequences.get(partition, 0) if self._producer_id >= 0 else -1,
-        )
+        batch = self._batches.first(partition)
+        self.last_sent = max(self.last_sent, batch.numbers[-1])
+        sequence = self._sequences.get(partition, 0) if self._producer_id >= 0 else -1
+        header = _header_of(batch, self._compression, self._producer_id, self._producer_epoch, sequence)
+        return assemble(header, compress(self._compression, batch.data) if self._compression else batch.data)
 
-    def _send_collected(self) -> None:
-        while self._collected:
-            self._client.retry(self._send)
-        self._collected_count = 0
-
-    def _send(self) -> None:
-        """Send one batch to each partition. Raises KafkaError if one of them is refused as a whole."""
-        partitions = [(self._topic, partition) for partition in self._collected]
-        failure: KafkaError | None = None
-        for connection, led in self._client.by_leader(partitions):
-            batches = {one: self._encoded(one[1]) for one in led}
-            request = produce_request(
-                batches,
-                acks=self._acks,
-                timeout_ms=self._client.timeout_ms,
-                topic_ids={self._topic: self._topic_id},
-            )
-            if self._acks == 0:
-                connection.send_without_response(request, max_version=self._max_version)
-                self._unconfirmed.add(connection)
-                for _, partition in led:
-                    self._remove(partition, len(self._next_batch(partition)))
-                continue
-            response = connection.send(request, ProduceResponse, max_version=self._max_version)
-            for result in response.responses[0].partition_responses:
-                try:
-                    self._handle(result, len(batches[self._topic, result.index]))
-                except KafkaError as error:
-                    failure = error
-        if failure is not None:
-            raise failure
+    def _handle_response(self, receive: Callable[[], ProduceResponse], sizes: Mapping[int, int]) -> None:
+        results = receive().responses[0].partition_responses
+        _call_all([partial(self._handle, each, sizes[each.index]) for each in results])
 
     def _handle(self, result: PartitionProduceResponse, sent_bytes: int) -> None:
         """Remove the written and the refused records, so that the rest is sent next."""
-        batch = self._next_batch(result.index)
+        batch = self._batches.first(result.index)
         if result.error_code == ErrorCode.NONE:
-            if len(batch) < len(self._collected[result.index]):
-                self._raise_limit(result.index, batch, sent_bytes)
-            self._remove(result.index, len(batch))
+            self._remove_written(result.index)
             self.last_offsets[result.index] = result.base_offset
+            self._raise_limit(result.index, len(batch.data), sent_bytes)
         elif result.record_errors:
-            reasons = {each.batch_index: each.batch_index_error_message for each in result.record_errors}
-            self._refuse(result, reasons)
+            self._refuse(result, {each.batch_index: each.batch_index_error_message for each in result.record_errors})
         elif result.error_code != ErrorCode.MESSAGE_TOO_LARGE:
             check(result.error_code, result.error_message, about=f"{self._topic}-{result.index}")
-        elif len(batch) > 1:
-            self._batch_limits[result.index] = _BatchLimit(_record_bytes(batch) // 2, sent_bytes)
+        elif len(batch.numbers) > 1:
+            self._batches.limits[result.index] = _BatchLimit(len(batch.data) // 2, sent_bytes)
+            self._batches.rebuild(result.index)
         elif self._compresses_too_large and self._compression in STRONGER_COMPRESSION:
             self._compression = STRONGER_COMPRESSION[self._compression]
         else:
-            self._batch_limits.pop(result.index, None)
+            self._batches.limits.pop(result.index, None)
             self._refuse(result, {0: None})
 
-    def _raise_limit(self, partition: int, batch: list[_Collected], sent_bytes: int) -> None:
+    def _raise_limit(self, partition: int, record_bytes: int, sent_bytes: int) -> None:
         """Allow twice the size of a written batch, if that is still far from refused, as after good compression."""
-        record_bytes, refused_bytes = self._batch_limits[partition]
-        if 2 * sent_bytes <= refused_bytes // 2:
-            self._batch_limits[partition] = _BatchLimit(max(record_bytes, 2 * _record_bytes(batch)), refused_bytes)
+        limit, doubled = self._batches.limits.get(partition), min(2 * record_bytes, BATCH_BYTES_MAX)
+        if limit is not None and doubled > limit.record_bytes and 2 * sent_bytes <= limit.refused_bytes // 2:
+            self._batches.limits[partition] = limit._replace(record_bytes=doubled)
+            if partition in self._batches.queues:
+                self._batches.rebuild(partition)
 
-    def _remove(self, partition: int, count: int) -> None:
-        """Forget the first `count` records, which the broker has written."""
+    def _remove_written(self, partition: int) -> None:
+        count = len(self._batches.first(partition).numbers)
         self.written_count += count
         self._sequences[partition] = (self._sequences.get(partition, 0) + count) & 0x7FFFFFFF
-        self._keep(partition, self._collected[partition][count:])
+        self._batches.remove_first(partition)
 
     def _refuse(self, result: PartitionProduceResponse, reasons: Mapping[int, str | None]) -> None:
-        """Note the refused records of a batch, and keep the others.
+        """Note the refused records of a batch, and keep the others. `reasons` has their indexes in the batch."""
+        numbers = self._batches.first(result.index).numbers
+        for index, reason in reasons.items():
+            self._refused[numbers[index]] = reason or result.error_message or ErrorCode(result.error_code).name
+        self._batches.rebuild(result.index, without=reasons)
 
-        `reasons` has the positions of the refused records in the batch."""
-        collected = self._collected[result.index]
-        for position, reason in reasons.items():
-            self._refused[collected[position].number] = (
-                reason or result.error_message or ErrorCode(result.error_code).name
-            )
-        self._keep(result.index, [each for position, each in enumerate(collected) if position not in reasons])
 
-    def _keep(self, partition: int, collected: list[_Collected]) -> None:
-        if collected:
-            self._collected[partition] = collected
-        else:
-            del self._collected[partition]
+def _header_of(
+    batch: RecordEncoder, attributes: int = 0, producer_id: int = -1, producer_epoch: int = -1, sequence: int = -1
+) -> BatchHeader:
+    count, first_ms, max_ms = len(batch.numbers), batch.base_timestamp, batch.max_timestamp
+    return BatchHeader(
+        0, 0, -1, 2, 0, attributes, count - 1, first_ms, max_ms, producer_id, producer_epoch, sequence, count
+    )
+
+
+def _call_all(steps: Sequence[Callable[[], None]]) -> None:
+    """Call each step, also after one that may be retried has failed. Then raise the last failure."""
+    failure: Exception | None = None
+    for step in steps:
+        try:
+            step()
+        except TimedOut:
+            raise
+        except (Unreachable, KafkaError) as error:
+            failure = error
+    if failure is not None:
+        raise failure
+
+
+def _raise(error: Exception) -> NoReturn:
+    raise error
+
+
+def _timestamps_of(records: NewRecords) -> list[int]:
+    now_ms = time.time_ns() // 1_000_000
+    return [now_ms if each is None else each for each in records.timestamps]
 
 
 def size_of(record: Record) -> int:
     """An upper bound of the record's size in a batch without compression."""
     headers = sum(len(name) * 4 + len(value or b"") + HEADER_OVERHEAD_BYTES for name, value in record.headers)
     return len(record.key or b"") + len(record.value or b"") + headers + RECORD_OVERHEAD_BYTES
-
-
-def _record_bytes(batch: list[_Collected]) -> int:
-    return sum(size_of(each.record) for each in batch)
 
 
 def _producer_id_for(client: Client, topic: str) -> tuple[int, int]:

@@ -35,6 +35,15 @@ class RetentionCheck:
             self._kept_from_ms = self._read()
         return self._refusal if 0 <= timestamp < self._kept_from_ms else ""
 
+    def refused_among(self, numbers: Sequence[int], timestamps: Sequence[int | None]) -> tuple[int, str] | None:
+        """The number of the first record that must not be written, and the reason. None if there is none."""
+        given = [each for each in timestamps if each is not None and each >= 0]
+        if given and self.refusal(min(given)):
+            for number, timestamp in zip(numbers, timestamps, strict=True):
+                if timestamp is not None and (reason := self.refusal(timestamp)):
+                    return number, reason
+        return None
+
     def warning(self, timestamp: int) -> str:
         """A sentence for the first record that is too old, and "" for all others."""
         if self._has_warned or not self.refusal(timestamp):

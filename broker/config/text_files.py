@@ -11,10 +11,6 @@ from __future__ import annotations
 
 import codecs
 import json
-from collections import Counter
-from collections.abc import Callable
-from functools import cache
-from typing import Any
 
 # The size limit of a file, far more than a configuration needs. If a user names the wrong file, such as a large log
 # file, it is refused and does not fill the memory.
@@ -48,28 +44,6 @@ def decode_text(data: bytes) -> str:
     except UnicodeDecodeError as error:
         line = error.object.count(b"\n", 0, error.start) + 1
         raise TextFileError(f"is not UTF-8 text (line {line}): save it in this encoding") from None
-
-
-def parse_json(text: str, parse_float: Callable[[str], float] | None = None) -> Any:
-    """Like `json.loads`, but an object with two values for one key is an error. Raises ValueError."""
-    try:
-        return _decoder(parse_float).decode(text)
-    except RecursionError:
-        raise ValueError("it is nested too deeply") from None
-
-
-@cache
-def _decoder(parse_float: Callable[[str], float] | None) -> json.JSONDecoder:
-    """Building a decoder takes as long as parsing a short line."""
-    return json.JSONDecoder(object_pairs_hook=_object, parse_float=parse_float)
-
-
-def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    fields = dict(pairs)
-    if len(fields) < len(pairs):
-        repeated = next(name for name, count in Counter(name for name, _ in pairs).items() if count > 1)
-        raise ValueError(f'an object has "{repeated}" twice')
-    return fields
 
 
 def _read(path: str) -> bytes:

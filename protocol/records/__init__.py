@@ -60,7 +60,8 @@ from millstream.protocol.records.control import (
     read_end_transaction_marker,
 )
 from millstream.protocol.records.conversion import convert_down, convert_up
-from millstream.protocol.records.decoding import read_outlines, read_record_block, read_records
+from millstream.protocol.records.decoding import read_columns, read_outlines, read_record_block, read_records
+from millstream.protocol.records.encoding import RecordEncoder, distribute
 from millstream.protocol.records.filtering import BatchCursor
 from millstream.protocol.records.key_table import SECRET_BYTES, KeyTable
 from millstream.protocol.records.legacy import MessageSet, is_legacy, read_message_set, write_message_set
@@ -73,7 +74,7 @@ from millstream.protocol.records.plain_batch import (
     read_header_fields,
     read_plain_batch,
 )
-from millstream.protocol.records.record import Header, Outline, Record
+from millstream.protocol.records.record import Header, Outline, Record, RecordColumns
 from millstream.protocol.records.record_structure import CheckedRecords, check_records, null_key_indexes, record_sizes
 
 __all__ = [
@@ -104,6 +105,8 @@ __all__ = [
     "MessageSet",
     "Outline",
     "Record",
+    "RecordColumns",
+    "RecordEncoder",
     "assemble",
     "build_batch",
     "check_records",
@@ -111,6 +114,7 @@ __all__ = [
     "convert_down",
     "convert_up",
     "decompress",
+    "distribute",
     "empty_batch",
     "encode_keyed_record",
     "end_transaction_marker",
@@ -121,6 +125,7 @@ __all__ = [
     "pack_unchecked",
     "peek_batch_header",
     "read_batch_header",
+    "read_columns",
     "read_control_type",
     "read_end_transaction_marker",
     "read_header_fields",

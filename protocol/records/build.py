@@ -14,8 +14,9 @@ from millstream.protocol.records.batch import (
     assemble,
 )
 from millstream.protocol.records.compression import Compression, compress
-from millstream.protocol.records.record import Record, encode_headers
-from millstream.protocol.records.varint import NULL_LENGTH, VARINTS, VARINTS_KNOWN, encode_varint
+from millstream.protocol.records.encoding import encode_records
+from millstream.protocol.records.record import Record
+from millstream.protocol.records.varint import NULL_LENGTH, VARINTS_KNOWN, encode_varint
 
 _varint = lru_cache(VARINTS_KNOWN)(encode_varint)
 
@@ -60,9 +61,8 @@ def build_batch(
         attributes |= TRANSACTIONAL_BIT
     if control:
         attributes |= CONTROL_BIT
-    block = encode_records(rows, base_offset, base_timestamp)
-    if compression:
-        block = compress(compression, block, level)
+    encoded = encode_records(rows, base_offset, base_timestamp)
+    block = compress(compression, encoded, level) if compression else encoded
     header = BatchHeader(
         base_offset,
         0,
@@ -79,42 +79,6 @@ def build_batch(
         len(rows),
     )
     return assemble(header, block)
-
-
-def encode_records(records: list[Record], base_offset: int, base_timestamp: int) -> bytes:
-    """Encode the records of a batch without compression."""
-    # Hot path: a batch of 1 MB may have 4,000 records. Varints are looked up, and all parts are joined once.
-    parts: list[bytes] = []
-    known = VARINTS_KNOWN
-    varints = VARINTS
-    last_delta = -1
-    for record in records:
-        delta = record.offset - base_offset
-        assert delta > last_delta, "offsets ascend"
-        last_delta = delta
-        offset = varints[delta] if delta < known else encode_varint(delta)
-        delta = record.timestamp - base_timestamp
-        timestamp = varints[delta] if 0 <= delta < known else encode_varint(delta)
-        key = record.key
-        if key is None:
-            key = b""
-            key_length = NULL_LENGTH
-        else:
-            size = len(key)
-            key_length = varints[size] if size < known else encode_varint(size)
-        value = record.value
-        if value is None:
-            value = b""
-            value_length = NULL_LENGTH
-        else:
-            size = len(value)
-            value_length = varints[size] if size < known else encode_varint(size)
-        headers = encode_headers(record.headers) if record.headers else b"\0"
-        fixed = b"\0" + timestamp + offset + key_length
-        size = len(fixed) + len(key) + len(value_length) + len(value) + len(headers)
-        length = varints[size] if size < known else encode_varint(size)
-        parts += (length, fixed, key, value_length, value, headers)
-    return b"".join(parts)
 
 
 def encode_keyed_record(offset_delta: int, key: bytes, value: bytes | None) -> bytes:

@@ -11,6 +11,7 @@ cdef object INT64_MAX, INT64_MIN
 cdef class _Cursor:
     cdef bytes data
     cdef int64_t size, at, offset_at, end, pause_at, count, records_left, offset_delta, last_offset_delta
+    cdef int64_t timestamp_delta
     cdef object offset, base_offset, timestamp, base_timestamp
     cdef bint is_log_append_time
 
@@ -26,11 +27,16 @@ cdef class _Cursor:
     @cython.locals(count=int64_t)
     cdef int64_t read_header_count(self) except -1
 
+    @cython.locals(_=int64_t, name=bytes)
+    cdef list read_headers(self, int64_t count)
+
     @cython.locals(zigzag=uint64_t, byte=uint64_t, shift=int, half=int64_t)
     cdef int64_t read_number(self, int bits) except? -2
 
-@cython.locals(_=int64_t)
 cdef list _read_all(_Cursor cursor)
+
+@cython.locals(cursor=_Cursor, offsets=list, timestamps=list, keys=list, values=list, headers=list, count=int64_t)
+cpdef read_columns(bytes block, header, into)
 
 @cython.locals(cursor=_Cursor, _=int64_t)
 cpdef list read_outlines(bytes block, header)

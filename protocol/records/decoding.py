@@ -9,7 +9,7 @@ from millstream.protocol.primitives import Buffer
 from millstream.protocol.records.batch import RECORD_BATCH_HEADER_SIZE, BatchHeader
 from millstream.protocol.records.compression import decompress
 from millstream.protocol.records.limits import let_other_threads_run
-from millstream.protocol.records.record import Header, Outline, Record
+from millstream.protocol.records.record import Header, Outline, Record, RecordColumns
 from millstream.protocol.records.varint import INT64_MAX, INT64_MIN, invalid_record
 
 _VARINT_BITS, _VARINT_MASK = 32, 0xFFFF_FFFF
@@ -39,14 +39,22 @@ def _read_all(cursor: _Cursor) -> list[Record]:
     records = []
     while cursor.begin_record():
         key, value = cursor.read_field(), cursor.read_field()
-        headers: list[Header] = []
-        for _ in range(cursor.read_header_count()):
-            name = cursor.read_field()
-            if name is None:
-                raise invalid_record("a header has no key")
-            headers.append((name.decode("utf-8", "surrogateescape"), cursor.read_field()))
+        headers = cursor.read_headers(cursor.read_header_count())
         records.append(Record(cursor.offset, cursor.timestamp, key, value, headers))
     return records
+
+
+def read_columns(block: bytes, header: BatchHeader, into: RecordColumns) -> None:
+    """Like `read_records`, but appends to `into`. `block` is from `read_record_block`."""
+    cursor = _Cursor(block, header)
+    offsets, timestamps, keys, values, headers = into.offsets, into.timestamps, into.keys, into.values, into.headers
+    while cursor.begin_record():
+        offsets.append(cursor.offset)
+        timestamps.append(cursor.timestamp)
+        keys.append(cursor.read_field())
+        values.append(cursor.read_field())
+        count = cursor.read_header_count()
+        headers.append(cursor.read_headers(count) if count else ())
 
 
 def read_outlines(block: bytes, header: BatchHeader) -> list[Outline]:
@@ -70,7 +78,7 @@ class _Cursor:
         if header.record_count < 0 or header.last_offset > INT64_MAX:
             raise invalid_record(f"a batch cannot have {header.record_count} records to {header.last_offset}")
         self.data, self.size = data, len(data)
-        self.at = self.offset_at = self.end = 0
+        self.at = self.offset_at = self.end = self.timestamp_delta = 0
         self.pause_at = _UNINTERRUPTED_BYTES
         self.count = self.records_left = header.record_count
         self.offset_delta = -1
@@ -97,7 +105,8 @@ class _Cursor:
             raise invalid_record(f"a record of {size} bytes does not fit its batch")
         self.at += 1  # the attributes
         timestamp_delta = self.read_number(_VARLONG_BITS)
-        if not self.is_log_append_time:
+        if timestamp_delta != self.timestamp_delta and not self.is_log_append_time:
+            self.timestamp_delta = timestamp_delta
             self.timestamp = self.base_timestamp + timestamp_delta
             if not INT64_MIN <= self.timestamp <= INT64_MAX:
                 raise invalid_record(f"timestamp {self.timestamp} has more than 64 bits")
@@ -135,6 +144,15 @@ class _Cursor:
         if count < 0 or self.at + count + count > self.end:
             raise invalid_record(f"{count} headers do not fit their record")
         return count
+
+    def read_headers(self, count: int) -> list[Header]:
+        headers = []
+        for _ in range(count):
+            name = self.read_field()
+            if name is None:
+                raise invalid_record("a header has no key")
+            headers.append((name.decode("utf-8", "surrogateescape"), self.read_field()))
+        return headers
 
     def read_number(self, bits: int) -> int:
         """Read a varint or varlong, as varint.py describes them."""

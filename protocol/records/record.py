@@ -13,9 +13,8 @@ A record:
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-
-from millstream.protocol.records.varint import NULL_LENGTH, encode_varint
 
 Header = tuple[str, bytes | None]
 # A record without its value and headers: (offset, timestamp, key, whether the value is not null, position of the offset
@@ -38,11 +37,30 @@ class Record:
     headers: list[Header] = field(default_factory=list)
 
 
-def encode_headers(headers: list[Header]) -> bytes:
-    """Encode the header count and the headers."""
-    parts = [encode_varint(len(headers))]
-    for key, value in headers:
-        encoded = key.encode("utf-8", "surrogateescape")
-        parts += (encode_varint(len(encoded)), encoded)
-        parts += (NULL_LENGTH,) if value is None else (encode_varint(len(value)), value)
-    return b"".join(parts)
+@dataclass(slots=True)
+class RecordColumns:
+    """Records as one list for each field of `Record`, so that no object is created for a record.
+
+    Iterating over it creates these objects."""
+
+    offsets: list[int] = field(default_factory=list)
+    timestamps: list[int] = field(default_factory=list)
+    keys: list[bytes | None] = field(default_factory=list)
+    values: list[bytes | None] = field(default_factory=list)
+    headers: list[Sequence[Header]] = field(default_factory=list)
+
+    @classmethod
+    def of(cls, records: Iterable[Record]) -> RecordColumns:
+        rows = [(each.offset, each.timestamp, each.key, each.value, each.headers) for each in records]
+        return cls(*map(list, zip(*rows, strict=True)))
+
+    def __len__(self) -> int:
+        return len(self.offsets)
+
+    def __iter__(self) -> Iterator[Record]:
+        return map(Record, self.offsets, self.timestamps, self.keys, self.values, map(list, self.headers))
+
+    def __getitem__(self, part: slice) -> RecordColumns:
+        return RecordColumns(
+            self.offsets[part], self.timestamps[part], self.keys[part], self.values[part], self.headers[part]
+        )

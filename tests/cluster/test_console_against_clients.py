@@ -66,7 +66,8 @@ def random_acls(seed):
 
 def write(client, topic, value, headers=()):
     producer = Producer(client, topic)
-    if refused := producer.write_all([lambda: producer.add(None, value, list(headers), partition=0, number=0)]):
+    producer.add(None, value, list(headers), partition=0)
+    if refused := producer.drain():
         raise ClientError(refused[0])
 
 

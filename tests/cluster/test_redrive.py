@@ -83,20 +83,20 @@ def test_letter_that_waits_for_a_replica_is_not_written_again(monkeypatch: pytes
             dead = build_batch([Record(number, DEAD_MS, None, None, headers(number)) for number in range(JOBS)])
             assert raw.produce(QUEUE, dead).error_code == ErrorCode.NONE
 
-        send = Connection.send
+        start = Connection.start
 
         def with_slow_replica(self: Connection, request: Any, *arguments: Any, **options: Any) -> Any:
             if isinstance(request, ProduceRequest) and not was_paused:
                 was_paused.append(slow)
                 cluster.pause(slow)
-            response = send(self, request, *arguments, **options)
+            response = start(self, request, *arguments, **options)()
             is_end = isinstance(request, ListOffsetsRequest) and request.topics[0].partitions[0].timestamp == LATEST
             if was_paused and is_end and request.topics[0].name == TOPIC:
                 cluster.resume(slow)
-            return response
+            return lambda: response
 
         was_paused: list[int] = []
-        monkeypatch.setattr(Connection, "send", with_slow_replica)
+        monkeypatch.setattr(Connection, "start", with_slow_replica)
         for timeout_s in (2.0, 30.0):
             client = Client(Bootstrap(parse_addresses(servers[leader - 1]), timeout_s))
             with nullcontext() if was_paused else pytest.raises(TimedOut):

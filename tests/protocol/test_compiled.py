@@ -90,6 +90,19 @@ def test_both_return_the_same_result_for_a_request(version, topics, damage):
         assert INSTALLED.read_request(*place, version) == SOURCES.read_request(*place, version)
 
 
+@needs_build
+@given(rows=RECORDS.filter(bool), key=st.binary(max_size=40))
+def test_both_encode_the_same_records_and_hashes(rows, key):
+    records = [Record(3 * index, *fields) for index, fields in enumerate(rows)]
+
+    installed, source = (
+        (each["records.encoding"].encode_records(records, 0, rows[0][0]), each["partitioner"].murmur2(key))
+        for each in (INSTALLED.modules, SOURCES.modules)
+    )
+
+    assert installed == source
+
+
 def test_parsers_are_compiled_when_a_compiler_is_present():
     """If this fails after a change of their sources, `scripts/test` compiles them again."""
     compiler = os.environ.get("CC", sysconfig.get_config_var("CC")).split()[0]

@@ -7,7 +7,7 @@ from importlib.util import module_from_spec, spec_from_file_location
 
 from millstream import compiled
 from millstream.protocol import KafkaError
-from millstream.protocol.records import HEADERS_MAX, PLAIN_BATCH_BYTES_MIN, read_batch_header
+from millstream.protocol.records import HEADERS_MAX, PLAIN_BATCH_BYTES_MIN, RecordColumns, read_batch_header
 
 UNPACKED_BYTES_MAX = 1 << 22
 PACKAGE = "millstream.protocol."
@@ -39,9 +39,14 @@ class Parsers:
             "header": self.plain_batch.read_header_fields(inside, 6),
             "intact": self.plain_batch.read_intact_header(memoryview(inside)[:end], 6),
             "records": outcome(self.decoding.read_records, batch, 0, header, decompressed_bytes_max=UNPACKED_BYTES_MAX),
+            "columns": outcome(self._columns, batch[61:], header),
             "outlines": outcome(self.decoding.read_outlines, batch[61:], header),
             "filtered": outcome(self._filter, batch, header),
         }
+
+    def _columns(self, block, header):
+        self.decoding.read_columns(block, header, columns := RecordColumns())
+        return list(columns)
 
     def _filter(self, batch, header):
         """What a compaction does with the records."""

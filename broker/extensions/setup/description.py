@@ -9,7 +9,7 @@ from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.quotas import Entity
 from millstream.broker.config import ConfigError
 from millstream.broker.config.definition import nearest_name
-from millstream.broker.extensions.schemas.values.record_lines import InputFormat
+from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.security import Acl
 from millstream.protocol import ErrorCode
 

@@ -17,7 +17,7 @@ from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
 from millstream.broker.client.registry import LEVELS
 from millstream.broker.client.schema_files import SCHEMA_TYPES, schema_request
 from millstream.broker.config.text_files import read_text_file
-from millstream.broker.extensions.schemas.values.record_lines import InputFormat
+from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.extensions.setup.description import (
     AS_WRITTEN,
     Count,

@@ -11,12 +11,16 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.line_files import InvalidLine, LineChecks, read_numbered_lines
+from millstream.broker.client.new_records import NewRecords
 from millstream.broker.client.partitioners import Partitioner
-from millstream.broker.client.producer import BATCH_BYTES, InvalidRecord, size_of
+from millstream.broker.client.producer import size_of
 from millstream.broker.client.retention import oldest_writable_ms
+from millstream.broker.extensions.record_files.formats import InputFormat
+from millstream.broker.extensions.record_files.line_checks import InvalidLine, LineChecks, Lines
+from millstream.broker.extensions.record_files.lines import LineLimit, read_lines
+from millstream.broker.extensions.record_files.parsing import Encoders, Reporter, parsed, require_partitions
+from millstream.broker.extensions.record_files.value_lines import ValueRules
 from millstream.broker.extensions.schemas.values.framing import SIDES
-from millstream.broker.extensions.schemas.values.record_lines import Encoders, InputFormat, InputRecord, line_parser
 from millstream.broker.extensions.setup.description import AS_WRITTEN, Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.subjects import NO_ID
 from millstream.protocol.records import Record, build_batch
@@ -25,6 +29,8 @@ from millstream.protocol.records import Record, build_batch
 # even if the file changes meanwhile.
 FILE_BYTES_MAX = 64 * 1024 * 1024
 RECORDS_MAX = 1_000_000
+# Lines without a key change their partition after so many bytes. The digests of written files depend on it.
+PARTITION_RUN_BYTES = 512 * 1024
 MESSAGE_BYTES_DEFAULT = 1024 * 1024
 _SCHEMA_ADVICE = {side: f"add the subject TOPIC-{side} to `schemas`" for side in SIDES}
 _ESCAPE = f"put {AS_WRITTEN} before the file's name"
@@ -121,27 +127,30 @@ def read_records(
     counts: Counter[int] = Counter()
     digest = hashlib.sha256()
     now_ms, size_bytes = time.time_ns() // 1_000_000, 0
-    rules, refusal = _TopicRules(settings, now_ms), file.refusal
+    rules, partitioner = _TopicRules(settings, now_ms), file.partitioner or Partitioner.JAVA
     warnings: list[str] = []
-    wrong_lines: list[SetupError] = []
-    for number, line, given in _parsed(file, encoders, partitions, warnings.append, wrong_lines.append):
-        partition = given.partition
-        if partition is None and given.key is not None:
-            partition = (file.partitioner or Partitioner.JAVA).partition_of(given.key, partitions)
-        elif partition is None:
-            partition = size_bytes // BATCH_BYTES % partitions
-        timestamp = now_ms if given.timestamp is None else given.timestamp
-        record = Record(0, timestamp, given.key, given.value, list(given.headers))
-        refusal = refusal or next(iter(wrong_lines), None)
-        wrong_lines.clear()
-        if refusal is None and (problem := rules.problem(record)):
-            refusal = SetupError(Place(file.path, number), problem)
-        if into is not None:
-            into[partition].append(record)
-        counts[partition] += 1
-        digest.update(b"%d %b\n" % (partition, line))
-        size_bytes += len(line)
-    return FileSummary(file.path, counts, digest.digest(), refusal or next(iter(wrong_lines), None), warnings)
+    wrong: list[InvalidLine] = []
+
+    def refuse(error: InvalidLine) -> None:
+        wrong[:] = [min([*wrong, error], key=lambda each: each.number)]
+
+    for lines, records in _parsed(file, encoders, partitions, warnings.append, refuse):
+        texts = dict(zip(lines.numbers, lines.texts, strict=True))
+        for number, key, value, headers, partition, timestamp in zip(*records, strict=True):
+            if partition is None and key is not None:
+                partition = partitioner.partition_of(key, partitions)
+            elif partition is None:
+                partition = size_bytes // PARTITION_RUN_BYTES % partitions
+            record = Record(0, now_ms if timestamp is None else timestamp, key, value, list(headers))
+            if not (wrong and wrong[0].number <= number) and (problem := rules.problem(record)):
+                refuse(InvalidLine(number, problem))
+            if into is not None:
+                into[partition].append(record)
+            counts[partition] += 1
+            digest.update(b"%d %b\n" % (partition, texts[number]))
+            size_bytes += len(texts[number])
+    refusal = file.refusal or (SetupError(Place(file.path, wrong[0].number), str(wrong[0])) if wrong else None)
+    return FileSummary(file.path, counts, digest.digest(), refusal, warnings)
 
 
 def check_lines(file: RecordsFile, encoders: Encoders, partitions: int) -> list[str]:
@@ -157,48 +166,29 @@ def _parsed(
     encoders: Encoders,
     partitions: int,
     warn: Callable[[str], None],
-    refuse: Callable[[SetupError], None],
-) -> Iterator[tuple[int, bytes, InputRecord]]:
-    """Yield (line number, line, record) for each record of the file."""
-    number, line, count, size_bytes = 0, b"", 0, 0
-    parse = line_parser(
-        file.format,
-        key_separator=file.key_separator,
-        tombstones=False,
-        encoders=encoders,
-        warn=lambda sentence: warn(f"{Place(file.path, number)}: {sentence}"),
-        refuse=lambda reason: refuse(SetupError(Place(file.path, number), reason)),
-        schema_advice=_SCHEMA_ADVICE,
-        escape=None if file.is_as_written else _ESCAPE,
+    refuse: Callable[[InvalidLine], None],
+) -> Iterator[tuple[Lines, NewRecords]]:
+    """Yield each block of the file with its records."""
+    escape = None if file.is_as_written else _ESCAPE
+    reporter = Reporter(
+        lambda number, text: warn(f"{Place(file.path, number)}: {text}"), refuse, escape, _SCHEMA_ADVICE
     )
-    checks = (
-        None
-        if file.is_as_written
-        else LineChecks(
-            _ESCAPE,
-            warn,
-            has_schema=encoders.value is not None,
-            needs_objects=file.format is InputFormat.JSON,
-            refuse=lambda error: refuse(SetupError(Place(file.path, error.number), str(error))),
-        )
-    )
+    parse = file.format.parser(reporter, encoders, ValueRules(file.key_separator))
+    is_json, has_schema = file.format is InputFormat.JSON, encoders.value is not None
+    checks = LineChecks(_ESCAPE, warn, has_schema=has_schema, needs_objects=is_json, refuse=refuse)
+    count = size_bytes = 0
     try:
-        for number, line in read_numbered_lines(file.path, checks, FILE_BYTES_MAX):
-            size_bytes += len(line) + 1
+        for lines in read_lines(file.path, checks if escape else None, lambda: LineLimit(FILE_BYTES_MAX)):
+            size_bytes += sum(map(len, lines.texts)) + len(lines.texts)
             if size_bytes > FILE_BYTES_MAX:
                 raise ClientError(f"{file.path} is larger than {FILE_BYTES_MAX >> 20} MiB: use `millstream produce`")
-            if (record := parse(line)) is None:
-                continue
-            if (count := count + 1) > RECORDS_MAX:
-                raise ClientError(f"{file.path} has more than {RECORDS_MAX:,} records: use `millstream produce`")
-            if file.partitioner is not None and record.key is not None:
-                record = record._replace(partition=None)
-            if record.partition is not None and not 0 <= record.partition < partitions:
-                raise InvalidRecord(f"the topic has no partition {record.partition}")
-            yield number, line, record
+            for valid, given in parsed(lines, parse):
+                if (count := count + len(given.numbers)) > RECORDS_MAX:
+                    raise ClientError(f"{file.path} has more than {RECORDS_MAX:,} records: use `millstream produce`")
+                records = given if file.partitioner is None else given.placed_by_key()
+                require_partitions(records, partitions)
+                yield valid, records
     except InvalidLine as error:
-        raise SetupError(Place(file.path, error.number), str(error)) from None
-    except InvalidRecord as error:
-        raise SetupError(Place(file.path, number), str(error).replace(f"schema {NO_ID}:", "schema:")) from None
+        raise SetupError(Place(file.path, error.number), str(error).replace(f"schema {NO_ID}:", "schema:")) from None
     except ClientError as error:
         raise SetupError(file.place, str(error)) from None

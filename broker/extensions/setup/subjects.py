@@ -11,13 +11,13 @@ from urllib.parse import quote
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryClient, RegistryRefused
 from millstream.broker.client.schema_checks import find_conflict
+from millstream.broker.extensions.record_files.parsing import Encoders
 from millstream.broker.extensions.schemas.errors import RegistryError
 from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
 from millstream.broker.extensions.schemas.parsing import check_text, supported_types
 from millstream.broker.extensions.schemas.refusals import explained
 from millstream.broker.extensions.schemas.subjects import context_of
 from millstream.broker.extensions.schemas.values.encoding import Encoder
-from millstream.broker.extensions.schemas.values.record_lines import Encoders
 from millstream.broker.extensions.schemas.values.registry_lookups import asking, result_of
 from millstream.broker.extensions.schemas.values.schemas import ValueSchema, find_references
 from millstream.broker.extensions.setup.description import SetupError, Subject, suggestion

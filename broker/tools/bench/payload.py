@@ -20,7 +20,9 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.line_files import InvalidLine, LineChecks, read_numbered_lines
+from millstream.broker.extensions.record_files.line_checks import InvalidLine, LineChecks
+from millstream.broker.extensions.record_files.lines import LineLimit
+from millstream.broker.extensions.record_files.lines import read_lines as read_blocks
 from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.events import EVENT_BYTES, make_event
 from millstream.protocol.records import (
@@ -115,7 +117,8 @@ def read_lines(path: str, is_as_written: bool = False) -> list[bytes]:
     # Warnings would be repeated by each process, and concern single values, which do not change a measurement.
     checks = None if is_as_written else LineChecks("add --as-written", warn=lambda warning: None)
     try:
-        for _, line in read_numbered_lines(path, checks, FILE_BYTES_MAX):
+        blocks = read_blocks(path, checks, lambda: LineLimit(FILE_BYTES_MAX))
+        for line in (text for block in blocks for text in block.texts):
             size_bytes += len(line) + 1
             if size_bytes > FILE_BYTES_MAX or len(lines) == LINES_MAX:
                 break

@@ -80,7 +80,7 @@ def as_bytes(content: object) -> bytes | None:
             f"a record is bytes, text, or a tuple of key and value, not {type(content).__name__}: use json.dumps for "
             "other values, or encode=True if the topic has a schema"
         )
-    return content
+    return None if content is None else bytes(content)  # compiled code accepts no subclass
 
 
 def setting_texts(settings: Mapping[str, object] | None) -> dict[str, str]:

@@ -123,6 +123,7 @@ class ClusterClient:
 
         `partitioner` is "java" or "librdkafka": the client whose default places the keys. Without it, Java's does, and
         ClusterError is raised if the keys in the topic do not fit it."""
+        from millstream.broker.client.new_records import NewRecord, NewRecords
         from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
         from millstream.broker.client.producer import Producer
         from millstream.broker.tools.testing.topic_records import require_topic
@@ -136,16 +137,14 @@ class ClusterClient:
             parts = encode_records(self._registry(), topic, records_to_encode(records))
         else:
             parts = plain_records(records)
+        block = NewRecords.of(NewRecord(at, key, value, own + shared) for at, (key, value, own) in enumerate(parts))
 
         def write(client: Client) -> None:
             require_topic(client, topic, lambda: self._serving(client))
             producer = Producer(client, topic, partitioner=Partitioner(partitioner or Partitioner.JAVA))
-            check = PartitionerCheck(client, topic)
-            for key, value, _ in () if partitioner else parts:
-                if key is not None and (reason := check.refusal(is_tombstone=value is None)):
-                    raise ClusterError(f'{reason}. Pass partitioner="librdkafka" or partitioner="java"')
-            for number, (key, value, own) in enumerate(parts):
-                producer.add(key, value, own + shared, number=number)
+            if partitioner is None and (refused := PartitionerCheck(client, topic).refused_among(block)):
+                raise ClusterError(f'{refused[1]}. Pass partitioner="librdkafka" or partitioner="java"')
+            producer.add_all(block)
             producer.flush()
 
         self._ask(write)

@@ -14,8 +14,8 @@ from typing import Any
 from uuid import UUID
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.exact_json import ExactNumber
 from millstream.broker.client.registry import RegistryClient
+from millstream.broker.exact_json import ExactNumber
 from millstream.broker.extensions.schemas.avro.encoding import Typed
 from millstream.broker.extensions.schemas.values.decoding import SchemaCache, decode
 from millstream.broker.extensions.schemas.values.doubts import DoubtReport

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from itertools import repeat
 
 from millstream.broker.client.auto_creation import AUTO_CREATE, is_missing, stays_missing
 from millstream.broker.client.client import Client
@@ -38,9 +39,8 @@ class TopicReader:
         starts = {key: max(first, self._positions.get(key, 0)) for key, first in firsts.items()}
         ends = end_offsets(client, starts, read_committed=True)
         for (_, index), records in consume(client, Progress(dict(starts), ends, read_committed=True)):
-            self._found.setdefault(index, []).extend(
-                StoredRecord(each.offset, each.timestamp, each.key, each.value, each.headers, index) for each in records
-            )
+            columns = records.offsets, records.timestamps, records.keys, records.values, map(list, records.headers)
+            self._found.setdefault(index, []).extend(map(StoredRecord, *columns, repeat(index)))
         self._positions = {key: max(start, ends[key]) for key, start in starts.items()}
         return sum(map(len, self._found.values()))
 

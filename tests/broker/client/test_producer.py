@@ -5,7 +5,7 @@ import pytest
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.producer import Producer
-from millstream.broker.client.topics import create_topic, delete_topic
+from millstream.broker.client.topics import delete_topic
 
 pytestmark = pytest.mark.slow
 
@@ -23,18 +23,4 @@ def test_topic_that_is_deleted_meanwhile_is_not_created_again(broker):
         producer.flush()
 
     assert "deleted-meanwhile" not in [topic.name for topic in client.topics(None)]
-    client.close()
-
-
-def test_limit_of_collected_records_sends_them_early_to_the_same_partition(broker):
-    client = Client(Bootstrap(parse_addresses(broker.bootstrap), timeout_s=30))
-    create_topic(client, "sent-early", partitions=3)
-    producer = Producer(client, "sent-early", collected_count_max=2)
-
-    for _ in range(5):
-        producer.add(None, b"7", [])
-
-    assert producer.written_count == 4
-    producer.flush()
-    assert (producer.written_count, list(producer.last_offsets)) == (5, [0])
     client.close()

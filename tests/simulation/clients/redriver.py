@@ -175,5 +175,9 @@ class _ProgramConnection(ProductConnection):
         version = self.version(request.__schema__.api, max_version=max_version)
         return self._ask(Asked(self._place, request, version))
 
+    def start(self, *arguments: Any, **options: Any) -> Any:
+        response = self.send(*arguments, **options)
+        return lambda: response
+
     def close(self) -> None:
         """The simulated client keeps its connections."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from concurrent.futures import CancelledError
 from typing import TypeVar
 
@@ -98,6 +99,12 @@ class _Connection(Connection):
             raise ClientError(STOPPED) from None
         except PeerUnreachable as error:
             raise Unreachable(f"{self.address} did not answer: {error}") from None
+
+    def start(
+        self, request: Request, response_class: type[R], *, max_version: int | None = None, extra_wait_s: float = 0.0
+    ) -> Callable[[], R]:
+        response = self.send(request, response_class, max_version=max_version, extra_wait_s=extra_wait_s)
+        return lambda: response
 
     def interrupt(self) -> None:
         self._is_interrupted = True

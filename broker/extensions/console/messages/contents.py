@@ -8,9 +8,9 @@ from enum import StrEnum
 
 import msgspec
 
-from millstream.broker.client.number_types import NumberType
 from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
 from millstream.broker.extensions.schemas.values.framing import Side, data_of, framed
+from millstream.broker.number_types import NumberType
 from millstream.protocol.records import Record
 
 # JSON that is nested deeper than this is not indented further. Otherwise the spaces would grow quadratically, and fill

@@ -16,14 +16,14 @@ import asyncio
 import csv
 import io
 import re
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing, closing
 from functools import partial
 from http import HTTPStatus
+from itertools import accumulate, groupby
 from typing import NamedTuple
 
-from millstream.broker.client.record_objects import Decoded, record_line
-from millstream.broker.client.spreadsheets import harmless
+from millstream.broker.client.producer import size_of
 from millstream.broker.event_loop.background import in_interruptible_worker
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.contents import DECODING, Content, Format, read_content, read_side
@@ -34,18 +34,21 @@ from millstream.broker.extensions.console.messages.topic_reader import TopicRead
 from millstream.broker.extensions.console.parameters import Parameters, download_query, whole_number
 from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.extensions.console.rendering.times import time_text
+from millstream.broker.extensions.record_files.csv_rows import CSV_COLUMNS
+from millstream.broker.extensions.record_files.json_export import json_lines
+from millstream.broker.extensions.record_files.spreadsheets import harmless
+from millstream.broker.extensions.record_files.templates import Block, Decoded
 from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
-from millstream.broker.extensions.schemas.values.framing import Side, data_of, framed, schema_names
-from millstream.broker.extensions.schemas.values.record_lines import CSV_COLUMNS
+from millstream.broker.extensions.schemas.values.framing import Side, framed, schema_names
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import READ_TOPIC
 from millstream.broker.text import plain_text
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
-from millstream.protocol.records import Record
+from millstream.protocol.records import Header, RecordColumns
 
-PART_CHARACTERS = 256 * 1024
+PART_BYTES = 256 * 1024
 # The end of each part waits for the next part. These bytes close the last line, in JSON and in CSV.
 HELD_BYTES = 3
 # How long a download waits for another one to end, and for the transactions that were open at its request.
@@ -96,7 +99,7 @@ class Download:
         except TimeoutError:
             reason = "this node is busy with other downloads. Try again later, or use millstream consume --json"
             raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason) from None
-        held, has_begun = self._file.heading.encode(), False
+        held, has_begun = self._file.heading, False
         try:
             with closing(self._reader):
                 async with aclosing(self._parts(await self._ranges(read_page))) as parts:
@@ -199,29 +202,40 @@ class Download:
         return self._search.schemas
 
 
-def _next_part(lines: Iterator[str]) -> bytes:
-    part = io.StringIO(newline="")
-    while part.tell() < PART_CHARACTERS and (line := next(lines, "")):
-        part.write(line)
-    # If a header name is not UTF-8, its invalid bytes are surrogates here, which UTF-8 cannot encode.
-    # "backslashreplace" writes them as an escape like \udc80, which is valid JSON.
-    return part.getvalue().encode("utf-8", "backslashreplace")
+def _next_part(lines: Iterator[bytes]) -> bytes:
+    part = bytearray()
+    while len(part) < PART_BYTES and (some := next(lines, b"")):
+        part += some
+    return bytes(part)
 
 
-def _json_lines(topic: TopicImage, found: Iterable[FoundRecord], query: MessageQuery, known: Schemas) -> Iterator[str]:
-    def decoded(_topic: str, record: Record, side: Side) -> Decoded | None:
-        if not known or (query.key_type if side == "key" else query.value_type):
-            return None
-        data = data_of(record, side)
-        named = framed(data, record.headers, side)
+def _json_lines(
+    topic: TopicImage, found: Sequence[FoundRecord], query: MessageQuery, known: Schemas
+) -> Iterator[bytes]:
+    """`found` is of one partition."""
+
+    def decode_one(side: Side, data: bytes | None, headers: Sequence[Header]) -> Decoded | None:
+        named = framed(data, headers, side)
         schema, reading, _ = (None, None, None) if named is None else decode(named, side, known)
         return None if schema is None or reading is None else Decoded(schema.id, reading.text, original=data)
 
+    def decode_all(block: Block, side: Side) -> list[Decoded | None] | None:
+        if not known or (query.key_type if side == "key" else query.value_type):
+            return None
+        return list(map(partial(decode_one, side), block.data(side), block.records.headers))
+
     more = {"partition_count": len(topic.partitions)} if len(topic.partitions) > 1 else {}
-    return (record_line(topic.name, each.partition, each.record, decoded, **more) + "\n" for each in found)
+    records = RecordColumns.of(each.record for each in found)
+    # Compressed records can be far larger than a response, so each block has about the size of a part.
+    sizes = accumulate(size_of(each.record) for each in found)
+    start = 0
+    for _, group in groupby(size // PART_BYTES for size in sizes):
+        end = start + len(list(group))
+        yield json_lines(Block(topic.name, found[0].partition, records[start:end]), decode_all, **more)
+        start = end
 
 
-def _csv_lines(topic: TopicImage, found: Iterable[FoundRecord], query: MessageQuery, known: Schemas) -> Iterator[str]:
+def _csv_lines(topic: TopicImage, found: Sequence[FoundRecord], query: MessageQuery, known: Schemas) -> Iterator[bytes]:
     for each in found:
         record = each.record
         key = read_side(record, "key", query.format, None, known, query.key_type)
@@ -231,10 +245,10 @@ def _csv_lines(topic: TopicImage, found: Iterable[FoundRecord], query: MessageQu
         yield _row([each.partition, record.offset, time_text(record.timestamp), _cell(key), _cell(value), headers])
 
 
-def _row(cells: Iterable[object]) -> str:
+def _row(cells: Iterable[object]) -> bytes:
     text = io.StringIO(newline="")
     csv.writer(text, quoting=csv.QUOTE_ALL).writerow(cells)
-    return text.getvalue()
+    return text.getvalue().encode("utf-8", "backslashreplace")
 
 
 def _cell(content: Content) -> str:
@@ -246,12 +260,12 @@ def _cell(content: Content) -> str:
 class _File(NamedTuple):
     media_type: str
     ending: str
-    heading: str
-    lines: Callable[[TopicImage, Iterable[FoundRecord], MessageQuery, Schemas], Iterator[str]]
+    heading: bytes
+    lines: Callable[[TopicImage, Sequence[FoundRecord], MessageQuery, Schemas], Iterator[bytes]]
 
 
 # By the value of the parameter `type`.
 _FILES = {
-    "json": _File("application/x-ndjson", "jsonl", "", _json_lines),
-    "csv": _File("text/csv; charset=utf-8", "csv", BYTE_ORDER_MARK + _row(CSV_COLUMNS), _csv_lines),
+    "json": _File("application/x-ndjson", "jsonl", b"", _json_lines),
+    "csv": _File("text/csv; charset=utf-8", "csv", BYTE_ORDER_MARK.encode() + _row(CSV_COLUMNS), _csv_lines),
 }

@@ -18,22 +18,22 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from millstream.broker.client.new_records import NewRecord
 from millstream.broker.client.partitioners import Partitioner
-from millstream.broker.extensions.schemas.values.record_lines import InputRecord
 
 # How many partitions the source can have had above the highest one in the download.
 UNSEEN_PARTITIONS_MAX = 16
 
 
 def placed(
-    records: Sequence[InputRecord],
+    records: Sequence[NewRecord],
     partition_count: int,
     warn: Callable[[str], None],
     *,
     may_move: bool,
     source_count: int | None = None,
     chosen: Partitioner | None = None,
-) -> Sequence[InputRecord]:
+) -> Sequence[NewRecord]:
     """The records with their partitions in a topic with `partition_count`. Warns if keys move, or may be split.
 
     A key that must move has no partition if its partitioner is neither `chosen` nor recognised."""
@@ -57,7 +57,7 @@ def placed(
 
 
 def _partitioner_of(
-    records: Sequence[InputRecord], partition_counts: Sequence[int], chosen: Partitioner | None
+    records: Sequence[NewRecord], partition_counts: Sequence[int], chosen: Partitioner | None
 ) -> Partitioner | None:
     """The one that gives all keys their partitions with one of these counts, if any. Earlier counts are preferred."""
     keys = {(record.key, record.partition) for record in records if record.key}
@@ -68,9 +68,9 @@ def _partitioner_of(
     return None
 
 
-def _moved(record: InputRecord, partitioner: Partitioner | None, partition_count: int) -> InputRecord:
+def _moved(record: NewRecord, partitioner: Partitioner | None, partition_count: int) -> NewRecord:
     if record.key is None:
         partition: int | None = (record.partition or 0) % partition_count
     else:
         partition = None if partitioner is None else partitioner.partition_of(record.key, partition_count)
-    return InputRecord(record.key, record.value, record.headers, partition, record.timestamp)
+    return NewRecord(record.number, record.key, record.value, record.headers, partition, record.timestamp)

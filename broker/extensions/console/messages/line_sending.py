@@ -7,19 +7,18 @@ import marshal
 import shlex
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager
 from functools import partial
 from http import HTTPStatus
-from itertools import islice
-from typing import Any, NamedTuple
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.exact_json import read_exactly
-from millstream.broker.client.line_files import InvalidLine, LineChecks, numbered_lines_of
+from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
-from millstream.broker.client.producer import InvalidRecord, Producer
+from millstream.broker.client.producer import FIRST_SEND_BYTES, Producer
 from millstream.broker.client.retention import RetentionCheck
+from millstream.broker.exact_json import read_exactly
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.import_partitions import placed
 from millstream.broker.extensions.console.messages.message_section import partitioner_field
@@ -27,16 +26,14 @@ from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.extensions.console.parameters import chosen_partitioner, is_checked
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import action, labelled, select, text_field
+from millstream.broker.extensions.record_files.formats import InputFormat
+from millstream.broker.extensions.record_files.json_import import is_exported
+from millstream.broker.extensions.record_files.line_checks import InvalidLine, LineChecks, Lines
+from millstream.broker.extensions.record_files.lines import lines_of
+from millstream.broker.extensions.record_files.parsing import Encoders, Parser, Reporter, parsed, require_partitions
+from millstream.broker.extensions.record_files.value_lines import ValueRules
 from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
 from millstream.broker.extensions.schemas.values.framing import SIDES, Framed, SchemaUse, framed
-from millstream.broker.extensions.schemas.values.record_lines import (
-    Encoders,
-    InputFormat,
-    InputRecord,
-    LineParser,
-    is_exported,
-    line_parser,
-)
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import DESCRIBE_TOPIC, WRITE_TOPIC
@@ -50,8 +47,6 @@ SENDERS_MAX = 2
 # admin port's limit for a request body (`MESSAGE_BYTES_MAX`).
 FILE_BYTES_MAX = 1_000_000
 PARTITIONS_MAX = 2**31
-# The most lines or records that exist as objects at once.
-ITEMS_PER_PART = 1000
 FORMATS = {
     "": "A value, or a downloaded message",
     InputFormat.VALUE: "A value",
@@ -63,29 +58,30 @@ _ESCAPE = 'choose "As written"'
 _SCHEMA_ADVICE = {side: f'choose a schema in "{side.capitalize()} written as" ({side}_format)' for side in SIDES}
 
 Warn = Callable[[str], None]
+Block = TypeVar("Block", bound=tuple[Any, ...])
 
 
-class _Packed:
-    """A compressed list of tuples. As objects, short lines would need a hundred times the size of their file."""
+class _Packed(Generic[Block]):
+    """Compressed blocks. As objects, short lines would need a hundred times the size of their file."""
 
-    def __init__(self, items: Iterable[tuple[Any, ...]] = ()) -> None:
+    def __init__(self, kind: Callable[..., Block], blocks: Iterable[Block]) -> None:
+        self._kind = kind
         self._parts: list[bytes] = []
         self._count = 0
-        rest = iter(items)
-        while part := list(islice(rest, ITEMS_PER_PART)):
-            self._parts.append(zlib.compress(marshal.dumps(part), 1))
-            self._count += len(part)
+        for numbers, *fields in blocks:
+            if numbers:
+                self._parts.append(zlib.compress(marshal.dumps((list(numbers), *fields)), 1))
+                self._count += len(numbers)
 
     def __len__(self) -> int:
+        """The number of lines or records."""
         return self._count
 
-    def __iter__(self) -> Iterator[Any]:
-        return (each for part in self._parts for each in marshal.loads(zlib.decompress(part)))
+    def __iter__(self) -> Iterator[Block]:
+        return (self._kind(*marshal.loads(zlib.decompress(part))) for part in self._parts)
 
 
-# Each item has the number of a line, and then its bytes or the fields of its InputRecord.
-Lines = _Packed
-Records = _Packed
+Records = _Packed[NewRecords]
 
 
 class _Source(NamedTuple):
@@ -160,15 +156,10 @@ def _records(
 ) -> tuple[Records, _Source | None]:
     """The messages. If they are imported as a download, also the topic that they come from."""
     is_as_written, separator = is_checked(form, "as_written"), form.get("key_separator") or None
-    if text.isspace():
-        lines = Lines()
-    elif is_as_written:
-        lines = Lines(numbered_lines_of(text, "", None))
-    else:
-        lines = _checked_lines(text, form, encoders, warn)
+    lines = _lines(b"" if text.isspace() else text, form, encoders, warn)
     kind = InputFormat(form.get("format") or InputFormat.VALUE)
     # The first line decides, so that a download with a cut or damaged line is refused.
-    is_download = bool(lines) and is_exported(next(iter(lines))[1])
+    is_download = bool(lines) and is_exported(next(iter(lines)).texts[0])
     if is_download and not (form.get("format") or separator or is_as_written):
         kind, partitions = InputFormat.JSON, PARTITIONS_MAX
         warn("the lines are a download, so the messages have its keys, headers and times")
@@ -177,25 +168,18 @@ def _records(
     if is_download:
         chosen = zip(SIDES, encoders, strict=True)
         encoders = Encoders(*[None if form.get(f"{side}_format") == AUTO else each for side, each in chosen])
-    parse = line_parser(
-        kind,
-        key_separator=separator,
-        tombstones=False,
-        encoders=encoders,
-        warn=warn,
-        schema_advice=_SCHEMA_ADVICE,
-        escape=None if is_meant else _ESCAPE,
-    )
-    records = _read(lines, parse, partitions)
-    return records, _source_of(dict(iter(lines)), records, encoders) if is_download else None
+    reporter = Reporter(lambda _, text: warn(text), escape=None if is_meant else _ESCAPE, schema_advice=_SCHEMA_ADVICE)
+    records = _read(lines, kind.parser(reporter, encoders, ValueRules(separator)), partitions)
+    return records, _source_of(lines, records, encoders) if is_download else None
 
 
-def _source_of(lines: Mapping[int, bytes], records: Records, encoders: Encoders) -> _Source:
+def _source_of(blocks: Iterable[Lines], records: Records, encoders: Encoders) -> _Source:
     def fields_of(line: bytes) -> dict[str, Any]:
         return dict(read_exactly(line.decode("utf-8-sig", "replace")))
 
+    lines = {number: text for block in blocks for number, text in zip(block.numbers, block.texts, strict=True)}
     decoded: dict[SchemaUse, tuple[Framed, object]] = {}
-    for number, key, value, headers, *_ in records:
+    for number, key, value, headers, *_ in _rows(records):
         for side, data, encoder in zip(SIDES, (key, value), encoders, strict=True):
             named = None if encoder else framed(data, headers, side)
             if named and named.schema not in decoded and f"{side}_original" in (fields := fields_of(lines[number])):
@@ -221,14 +205,18 @@ def _has_same_partitions(visitor: Visitor, name: str, target: TopicImage) -> boo
     return source is not None and len(source.partitions) == len(target.partitions)
 
 
-def _placed(records: Records, place: Callable[[Sequence[InputRecord]], Sequence[InputRecord]]) -> Records:
-    found = place([InputRecord(*fields) for _, *fields in records])
-    return Records((number, *record) for (number, *_), record in zip(records, found, strict=True))
+def _rows(records: Records) -> Iterator[NewRecord]:
+    return (row for block in records for row in block.rows())
 
 
-def _checked_lines(text: bytes, form: Mapping[str, str], encoders: Encoders, warn: Warn) -> Lines:
-    """The records by the rules for files. Raises HttpError."""
-    file = form.get("file_name") or "the text"
+def _placed(records: Records, place: Callable[[Sequence[NewRecord]], Sequence[NewRecord]]) -> Records:
+    return _Packed(NewRecords, [NewRecords.of(place(list(_rows(records))))])
+
+
+def _lines(text: bytes, form: Mapping[str, str], encoders: Encoders, warn: Warn) -> _Packed[Lines]:
+    """The lines that are messages. Raises HttpError."""
+    if is_checked(form, "as_written"):
+        return _Packed(Lines, lines_of(text, "", None))
     checks = LineChecks(
         _ESCAPE,
         warn,
@@ -236,41 +224,42 @@ def _checked_lines(text: bytes, form: Mapping[str, str], encoders: Encoders, war
         has_schema=encoders.value is not None,
         needs_objects=form.get("format") == InputFormat.JSON,
     )
-    try:
-        return Lines(each for each in numbered_lines_of(text, file, checks) if each[1])
-    except InvalidLine as error:
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {error.number}: {error}") from None
+    with _naming_the_line():
+        blocks = lines_of(text, form.get("file_name") or "the text", checks)
+        return _Packed(Lines, (block.where(block.texts) for block in blocks))
 
 
-def _read(lines: Lines, parse: LineParser, partitions: int) -> Records:
+def _read(lines: Iterable[Lines], parse: Parser, partitions: int) -> Records:
     """The messages with the numbers of their lines. Raises HttpError if one is wrong."""
-    records = Records(_parsed(lines, parse, partitions))
+
+    def parse_for_topic(block: Lines) -> NewRecords:
+        require_partitions(found := parse(block), partitions)
+        return found
+
+    with _naming_the_line():
+        records = _Packed(NewRecords, (each for block in lines for _, each in parsed(block, parse_for_topic)))
     if not records:
         raise HttpError(HTTPStatus.BAD_REQUEST, "type a message in each line")
     return records
 
 
-def _parsed(lines: Lines, parse: LineParser, partitions: int) -> Iterator[tuple[Any, ...]]:
-    for number, line in lines:
-        try:
-            record = parse(line)
-            if record is None:
-                continue
-            if record.partition is not None and not 0 <= record.partition < partitions:
-                raise InvalidRecord(f"the topic has no partition {record.partition}")
-        except InvalidRecord as error:
-            raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {number}: {error}") from None
-        yield number, *record
+@contextmanager
+def _naming_the_line() -> Iterator[None]:
+    try:
+        yield
+    except InvalidLine as error:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {error.number}: {error}") from None
 
 
 def _check_target(client: Client, topic: str, records: Records, chosen: Partitioner | None) -> None:
     """Raises HttpError if retention would delete a record at once, or if a key could go to a wrong partition."""
     retention, are_tombstones = RetentionCheck(client, topic), set()
-    for number, key, value, _, partition, timestamp in records:
-        if timestamp is not None and (reason := retention.refusal(timestamp)):
-            raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {number}: {reason}")
-        if key is not None and partition is None:
-            are_tombstones.add(value is None)
+    with _naming_the_line():
+        for numbers, keys, values, _, partitions, timestamps in records:
+            if refused := retention.refused_among(numbers, timestamps):
+                raise InvalidLine(*refused)
+            rows = zip(keys, values, partitions, strict=True)
+            are_tombstones |= {value is None for key, value, partition in rows if key is not None and partition is None}
     if are_tombstones and chosen is None:
         _check_partitioner(client, topic, is_tombstone=any(are_tombstones))
 
@@ -288,12 +277,11 @@ def _check_partitioner(client: Client, topic: str, *, is_tombstone: bool) -> Non
 def _send(client: Client, topic: str, records: Records, partitioner: Partitioner) -> None:
     written_count, refused = 0, {}
     try:
-        producer = Producer(client, topic, partitioner=partitioner, collected_count_max=ITEMS_PER_PART)
+        producer = Producer(client, topic, partitioner=partitioner, send_bytes_max=FIRST_SEND_BYTES)
         try:
-            refused = producer.write_all(
-                partial(producer.add, key, value, headers, partition=partition, timestamp=timestamp, number=number)
-                for number, key, value, headers, partition, timestamp in records
-            )
+            for block in records:
+                producer.add_all(block)
+            refused = producer.drain()
         finally:
             written_count = producer.written_count
     except (ClientError, KafkaError) as error:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
-from millstream.broker.client.number_types import NumberType
 from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.extensions.console.cluster.cluster_views import TopicDetails
 from millstream.broker.extensions.console.messages.condition import Place
@@ -25,6 +24,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     text_field,
 )
 from millstream.broker.extensions.console.rendering.times import time_element, time_field, time_text
+from millstream.broker.number_types import NumberType
 from millstream.broker.text import count_text
 
 COLUMNS = ("Time", "Partition:offset", "Key")

@@ -17,7 +17,6 @@ from heapq import heapify, heappop, heappush
 from itertools import islice
 from math import inf
 
-from millstream.broker.client.number_types import NumberType
 from millstream.broker.extensions.console.messages.chosen_fields import chosen_fields
 from millstream.broker.extensions.console.messages.condition import Condition
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_content, read_side
@@ -37,6 +36,7 @@ from millstream.broker.extensions.schemas.values.exact_key import ExactKey
 from millstream.broker.extensions.schemas.values.framing import schema_names
 from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.metadata import TopicImage
+from millstream.broker.number_types import NumberType
 from millstream.broker.partition import IsolationLevel
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import Record

@@ -24,7 +24,7 @@ from http import HTTPStatus
 from urllib.parse import quote
 from uuid import UUID
 
-from millstream.broker.client.exact_json import read_exactly
+from millstream.broker.exact_json import read_exactly
 from millstream.broker.extensions.console.gateway.visitor import REGISTRY_TIMEOUT_S, Visitor
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_content, read_side
 from millstream.broker.extensions.console.messages.line_sending import AUTO, LineSender, Warn, lines_form
@@ -35,6 +35,7 @@ from millstream.broker.extensions.console.own_thread import CHECKERS
 from millstream.broker.extensions.console.parameters import chosen_partitioner, headers_of, is_checked, whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import form, labelled, page, partition_field, select
+from millstream.broker.extensions.record_files.parsing import Encoders
 from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
 from millstream.broker.extensions.schemas.values.decoding import Decoder, Schemas
 from millstream.broker.extensions.schemas.values.doubts import DoubtReport
@@ -51,7 +52,6 @@ from millstream.broker.extensions.schemas.values.framing import (
     schema_names,
     with_schema_header,
 )
-from millstream.broker.extensions.schemas.values.record_lines import Encoders
 from millstream.broker.extensions.schemas.values.schemas import AskRegistry, ValueSchema, find_schema, find_version
 from millstream.broker.metadata import SCHEMAS, TopicImage
 from millstream.broker.network.http import HttpError

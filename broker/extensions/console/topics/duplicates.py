@@ -15,6 +15,7 @@ from functools import partial
 from http import HTTPStatus
 
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.resumable_producer import next_batch
 from millstream.broker.event_loop.task_failures import note_failure
@@ -202,18 +203,11 @@ class _Duplicate:
         if compression not in self._producers:
             self._producers[compression] = Producer(self._writer, self._target, compression=compression)
         producer = self._producers[compression]
-        refused = producer.write_all(
-            partial(
-                producer.add,
-                each.key,
-                each.value,
-                each.headers,
-                partition=partition,
-                timestamp=each.timestamp,
-                number=each.offset,
-            )
-            for each in records
+        rows = (
+            NewRecord(each.offset, each.key, each.value, each.headers, partition, each.timestamp) for each in records
         )
+        producer.add_all(NewRecords.of(rows))
+        refused = producer.drain()
         self.progress.messages += len(records) - len(refused)
         if refused:
             raise _Stopped(f"Partition {partition} refused the message: {refused[min(refused)]}.")

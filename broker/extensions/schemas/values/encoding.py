@@ -5,14 +5,12 @@ Avro needs no package, JSON Schema and Protobuf need those of the extra `schemas
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from millstream.broker.client.exact_json import read_number, write_exactly
-from millstream.broker.config.text_files import parse_json
+from millstream.broker.exact_json import json_problem, parse_json, read_number, write_exactly
 from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
 from millstream.broker.extensions.schemas.values.doubts import Doubt, DoubtReport
 from millstream.broker.extensions.schemas.values.framing import name_bytes
@@ -163,15 +161,6 @@ def _reported(encoded: Encoded, report: DoubtReport) -> Encoded:
     for doubt in encoded.doubts:
         report.add(doubt)
     return encoded
-
-
-def json_problem(error: ValueError) -> str:
-    """The error message for invalid JSON. It gives the line number only if the JSON text has several lines."""
-    reason = str(error)
-    if isinstance(error, json.JSONDecodeError):
-        line = f"line {error.lineno}, " if "\n" in error.doc.strip() else ""
-        reason = f"{error.msg} at {line}column {error.colno}"
-    return f"it is not valid JSON: {reason}"
 
 
 def _avro(given: ValueSchema) -> _Format:

@@ -16,11 +16,11 @@ from contextlib import suppress
 
 import msgspec
 
-from millstream.broker.client.number_types import NumberType
 from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
 from millstream.broker.extensions.schemas.values.encoding import Encoder
 from millstream.broker.extensions.schemas.values.framing import SchemaUse, framed
 from millstream.broker.extensions.schemas.values.schemas import ValueSchema
+from millstream.broker.number_types import NumberType
 from millstream.protocol.records import Record
 
 # The most schemas for which `problems` says why the key does not fit.
@@ -38,7 +38,7 @@ class ExactKey:
     def __init__(self, text: str, number_type: NumberType | None = None) -> None:
         """Raises ValueError, whose message has no subject, if `text` is not a number of that type."""
         self._text = text
-        self._data = text.encode("utf-8", "surrogateescape") if number_type is None else number_type.write(text)
+        self.data = text.encode("utf-8", "surrogateescape") if number_type is None else number_type.write(text)
         self._tests: dict[SchemaUse, Callable[[bytes], bool]] = {}
         self._engine = JsonEngine()
         self.can_have_schema = number_type is None
@@ -46,7 +46,7 @@ class ExactKey:
 
     def select(self, records: Iterable[Record], find_schema: FindSchema | None) -> list[Record]:
         """The records with this key. The first key of a schema can take long, so do not call it on an event loop."""
-        data = self._data
+        data = self.data
         if find_schema is None or not self.can_have_schema:
             return [record for record in records if record.key == data]
         return [record for record in records if record.key == data or self._has_encoded(record, find_schema)]

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from millstream.broker.client.errors import InvalidArgument
-from millstream.broker.client.record_objects import record_object
+from millstream.broker.extensions.record_files.json_export import plain_field
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import format_cell, show, show_json
 from millstream.protocol.records import Buffer, Record
@@ -95,7 +95,11 @@ def _content(path: str) -> Buffer:
 
 
 def _item(found: Item | Record) -> Item:
-    return record_object(found) if isinstance(found, Record) else found
+    if not isinstance(found, Record):
+        return found
+    headers = [{"key": name, **plain_field("value", value)} for name, value in found.headers]
+    contents = plain_field("key", found.key) | plain_field("value", found.value)
+    return {"offset": found.offset, "timestamp": found.timestamp, **contents, "headers": headers}
 
 
 def _transaction(found: Item | Record) -> Item:

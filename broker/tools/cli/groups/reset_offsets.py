@@ -15,7 +15,7 @@ from millstream.broker.client.groups import GroupDescription, find_group, list_g
 from millstream.broker.client.offsets import commit_offsets, committed_offsets, end_offsets
 from millstream.broker.client.rewinding import rewind_positions
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
-from millstream.broker.client.spreadsheets import harmless
+from millstream.broker.extensions.record_files.spreadsheets import harmless
 from millstream.broker.metadata import is_internal, name_partitions, name_some
 from millstream.broker.text import plain_text
 from millstream.broker.tools.cli.groups.offset_files import GroupOffsets, line_of, offsets_of, read_group_offsets

@@ -75,7 +75,7 @@ def _last_records(client: Client, ends: Offsets, count: int, *, read_committed: 
         found = {one: deque[int](maxlen=missing[one]) for one in searched}
         progress = Progress(dict(lows), {one: starts[one] for one in searched}, read_committed=read_committed)
         for one, records in consume(client, progress):
-            found[one].extend(record.offset for record in records)
+            found[one].extend(records.offsets)
         for one, offsets in found.items():
             missing[one] -= len(offsets)
             starts[one] = lows[one] if missing[one] else offsets[0]

@@ -11,15 +11,15 @@ from functools import lru_cache, partial
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.number_types import NumberType
 from millstream.broker.extensions.schemas.values.exact_key import ExactKey
 from millstream.broker.extensions.schemas.values.framing import SchemaUse
 from millstream.broker.extensions.schemas.values.registry_lookups import asking, result_of
 from millstream.broker.extensions.schemas.values.schemas import ValueSchema, find_used
+from millstream.broker.number_types import NumberType
 from millstream.broker.tools.cli.output import say
 from millstream.broker.tools.cli.records.registry_client import registry_of
 from millstream.broker.tools.cli.records.schema_values import SCHEMAS_MAX
-from millstream.protocol.records import Record
+from millstream.protocol.records import RecordColumns
 
 
 class KeySearch:
@@ -34,8 +34,13 @@ class KeySearch:
         # The same id can mean another schema in each topic.
         self._keys: dict[str, ExactKey] = defaultdict(lambda: ExactKey(text, number_type))
 
-    def select(self, topic: str, records: list[Record]) -> list[Record]:
-        return self._keys[topic].select(records, None if self._ask is None else partial(self._find_schema, topic))
+    def select(self, topic: str, records: RecordColumns) -> RecordColumns:
+        key = self._keys[topic]
+        if self._ask is None and key.data not in records.keys:
+            return RecordColumns()
+        return RecordColumns.of(
+            key.select(list(records), None if self._ask is None else partial(self._find_schema, topic))
+        )
 
     def _load(self, topic: str, use: SchemaUse) -> ValueSchema | None:
         assert self._ask is not None

@@ -2,89 +2,89 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.line_files import Chunk, InvalidLine
-from millstream.broker.client.producer import InvalidRecord, Producer, RecordsRefused
-from millstream.broker.extensions.schemas.values.record_lines import LineParser
+from millstream.broker.client.new_records import NewRecords
+from millstream.broker.client.producer import MissingPartition, Producer, RecordsRefused
+from millstream.broker.extensions.record_files.line_checks import InvalidLine, Lines
+from millstream.broker.extensions.record_files.lines import UnreadableLine
 from millstream.broker.tools.cli.output import counted, say
-from millstream.broker.tools.cli.records.interrupts import ended_like_ctrl_c
-from millstream.protocol.records import Header
+from millstream.broker.tools.cli.records.interrupts import Interrupts, ended_like_ctrl_c
 
 REFUSED_LINES_SHOWN = 10
+# How long an interrupted import waits for the brokers, so that it can name exactly the lines that are written.
+GRACE_S = 2
 
 
 class LineImport:
-    """Sends lines to a producer.
+    """Sends the records of lines to a producer."""
 
-    `headers` are added to every record. The first `skip` lines were written by a former import."""
-
-    def __init__(self, producer: Producer, parse: LineParser, *, headers: Sequence[Header], skip: int) -> None:
+    def __init__(self, producer: Producer) -> None:
         self._producer = producer
-        self._parse = parse
-        self._headers = headers
-        self._skip = skip
-        self._line = 0
+        self._interrupts = Interrupts()
         # The last line that the producer has got, or that needs no record.
-        self._added_line = 0
+        self._last = 0
+        # Stays True if the producer has failed, or was interrupted.
+        self._is_producing = False
 
-    @property
-    def line_number(self) -> int:
-        return self._line
-
-    def check(self, chunks: Iterable[Chunk]) -> None:
+    def check(self, blocks: Iterable[Lines]) -> None:
         """Read a file without writing it, so that what refuses the file as a whole does so before the first record."""
         try:
-            with suppress(InvalidRecord):  # `write` stops at this line, and says how to continue
-                for _ in chunks:
+            with suppress(UnreadableLine):  # `write` stops at this line, and says how to continue
+                for _ in blocks:
                     pass
         except InvalidLine as error:
-            raise self._stopped(error.number, error) from None
+            raise self._stopped(error) from None
 
-    def write(self, chunks: Iterable[Chunk], advance: Callable[[int], None]) -> None:
-        """Write the lines of each chunk when it arrives. `advance` gets the size of each chunk.
+    def write(self, blocks: Iterable[tuple[Lines, NewRecords]], advance: Callable[[int], None]) -> None:
+        """Write the records of each block when it arrives. `advance` gets the size of each block.
 
         Raises ClientError, which names the line, if a record is invalid or refused.
         """
-        try:
-            with ended_like_ctrl_c(), self._reported():
-                for lines, size in chunks:
-                    for line in lines:
-                        self._line += 1
-                        if line is not None and self._line > self._skip:
-                            self._add(line)
-                        self._added_line = self._line
-                    self._producer.flush()
-                    advance(size)
-        except InvalidRecord as error:
-            raise self._stopped(self._line + 1, error) from None
-        except InvalidLine as error:
-            raise self._stopped(error.number, error) from None
-        except RecordsRefused as error:
-            raise self._refused(error) from None
+        with ended_like_ctrl_c(GRACE_S) as self._interrupts:
+            try:
+                try:
+                    for lines, records in blocks:
+                        self._add(lines, records)
+                        advance(lines.read_bytes)
+                finally:
+                    if not self._is_producing:
+                        self.flush()
+            except (InvalidLine, MissingPartition) as error:
+                raise self._stopped(error) from None
+            except RecordsRefused as error:
+                raise self._refused(error) from None
+            except BaseException:
+                self._say_what_is_written()
+                raise
 
-    def _add(self, line: bytes) -> None:
-        try:
-            record = self._parse(line)
-            if record is None:
-                return
-            self._producer.add(
-                record.key,
-                record.value,
-                [*record.headers, *self._headers],
-                partition=record.partition,
-                timestamp=record.timestamp,
-                number=self._line,
-            )
-        except InvalidRecord:
-            self._line -= 1
+    def flush(self) -> None:
+        with self._producing():
             self._producer.flush()
-            raise
 
-    def _stopped(self, number: int, error: ClientError) -> ClientError:
-        return ClientError(f"line {number}: {error}.{self._how_to_continue(self._line)}")
+    def _add(self, lines: Lines, records: NewRecords) -> None:
+        with self._producing():
+            try:
+                self._producer.add_all(records)
+            except MissingPartition as error:
+                self._last = error.number - 1
+                self._producer.flush()
+                raise
+            self._last = lines.last_number
+        if self._producer.has_refusals:
+            self.flush()
+
+    @contextmanager
+    def _producing(self) -> Iterator[None]:
+        with self._interrupts.deferred():
+            self._is_producing = True
+            yield
+            self._is_producing = False
+
+    def _stopped(self, error: InvalidLine | MissingPartition) -> ClientError:
+        return ClientError(f"line {error.number}: {error}.{self._how_to_continue(self._last)}")
 
     def _refused(self, error: RecordsRefused) -> ClientError:
         """Returns the error that names the refused lines. All other lines up to the current one were written."""
@@ -93,7 +93,7 @@ class LineImport:
         if others:
             shown = ", ".join([str(line) for line, _ in others[:REFUSED_LINES_SHOWN]])
             more = f" {counted(len(others), 'more line')} cannot be written either, beginning with {shown}."
-        return ClientError(f"line {first} was refused: {reason}.{more}{self._how_to_continue(self._line)}")
+        return ClientError(f"line {first} was refused: {reason}.{more}{self._how_to_continue(self._last)}")
 
     def _how_to_continue(self, last: int) -> str:
         count = self._producer.written_count
@@ -102,20 +102,13 @@ class LineImport:
         written = f"{counted(count, 'record')} up to line {last} {'was' if count == 1 else 'were'} written"
         return f" {written}. To continue after them, add --skip-lines {last}"
 
-    @contextmanager
-    def _reported(self) -> Iterator[None]:
+    def _say_what_is_written(self) -> None:
         """If the broker cannot be reached, or the user presses Ctrl-C, tell the user which lines were written."""
-        try:
-            yield
-        except (InvalidLine, InvalidRecord, RecordsRefused):
-            raise
-        except BaseException:
-            unknown = self._producer.unacknowledged()
-            last = min(unknown) - 1 if unknown else self._added_line
-            if self._producer.written_count:
-                say(f"Stopped.{self._how_to_continue(last)}")
-                if len(unknown) == 1:
-                    say(f"Line {last + 1} may be written as well.")
-                elif unknown:
-                    say(f"Some of the lines {last + 1} to {max(unknown)} may be written as well.")
-            raise
+        unwritten, last_sent = self._producer.first_unwritten(), self._producer.last_sent
+        last = max(self._last, last_sent) if unwritten is None else unwritten - 1
+        if self._producer.written_count:
+            say(f"Stopped.{self._how_to_continue(last)}")
+            if last_sent == last + 1:
+                say(f"Line {last_sent} may be written as well.")
+            elif last_sent > last:
+                say(f"Some of the lines {last + 1} to {last_sent} may be written as well.")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
@@ -15,11 +16,14 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.client.line_files import LineChecks, LineLimit
 from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.retention import RetentionCheck
-from millstream.broker.extensions.schemas.values.record_lines import NO_SCHEMAS, Encoders, InputFormat
+from millstream.broker.extensions.record_files.formats import InputFormat
+from millstream.broker.extensions.record_files.line_checks import LineChecks
+from millstream.broker.extensions.record_files.lines import LineLimit
+from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS, Encoders, Parser, Reporter, each_line, parsed
+from millstream.broker.extensions.record_files.value_lines import ValueRules
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import (
     ConsoleProperties,
@@ -36,9 +40,10 @@ from millstream.broker.tools.cli.records.line_import import LineImport
 from millstream.broker.tools.cli.records.produce_input import (
     ConsoleReader,
     Source,
-    input_parser,
+    with_headers,
     with_partitioner,
     with_same_partitions,
+    within_retention,
 )
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ResourceType
@@ -203,23 +208,16 @@ def produce(
         key_separator = None
     is_other_tool = like_kcat or current_tool() is not None
     encoders = NO_SCHEMAS if schemas is None else _encoders(client, topic, schemas)
-    parse = input_parser(
-        format,
-        encoders,
-        typed_separator=key_separator,
-        key=key,
-        tombstones=tombstones,
-        like_kcat=like_kcat,
-        escape=None if as_written or is_other_tool else AS_WRITTEN,
-        warn=lambda sentence: warn(f"{sentence} (first in line {lines.line_number})"),
-    )
+    reporter = Reporter(_warning_once(), escape=None if as_written or is_other_tool else AS_WRITTEN)
+    parse = format.parser(reporter, encoders, ValueRules(key_separator, key, tombstones, like_kcat))
     if console_properties:
         if schemas or key or key_separator or tombstones or format is InputFormat.JSON:
             raise typer.BadParameter(
                 "they cannot be combined with options for keys, null values, JSON or schemas",
                 param_hint="parse.headers, null.marker and ignore.error",
             )
-        parse = ConsoleReader(Properties(dict(parse_pairs(console_properties, option="--reader-property"))))
+        properties = Properties(dict(parse_pairs(console_properties, option="--reader-property")))
+        parse = partial(each_line, ConsoleReader(properties))
     checks = None if as_written else _line_checks(format, encoders, tombstones=tombstones, like_kcat=like_kcat)
     started_s = time.monotonic()
     with needing(client, "WRITE", topic, ["--producer", "--topic", topic]):
@@ -236,14 +234,11 @@ def produce(
             parse = with_partitioner(parse, partitioner, PartitionerCheck(client, topic), tombstones=tombstones)
             if format is InputFormat.JSON and partitioner is None and not as_written:
                 parse = with_same_partitions(parse, client, topic)
-        lines: LineImport = LineImport(producer, parse, headers=headers, skip=skip_lines)
-        limit = partial(_line_limit, client, topic, compression)
         retention = RetentionCheck(client, topic) if format is InputFormat.JSON and not accept_loss else None
-        source = Source(file, value_file or [], checks, limit, retention, skip_lines)
-        if file is not None and os.path.isfile(file) and not is_other_tool:
-            source = source.checked(lines)
-        with progress_bar("Producing", total=os.path.getsize(file) if file else None) as advance:
-            lines.write(source.chunks(), advance)
+        source = Source(file, value_file or [], checks, partial(_line_limit, client, topic, compression), skip_lines)
+        _import(
+            source, with_headers(parse, headers) if headers else parse, producer, retention, has_trial=not is_other_tool
+        )
         is_confirmed = producer.confirm()
     if not is_confirmed:
         warn("a broker has not answered in time, so the last records may not be written yet. --timeout waits longer")
@@ -253,6 +248,29 @@ def produce(
         f"{'Produced' if is_confirmed else 'Sent'} {counted(count, 'record')} to {topic}.",
         as_json=as_json,
     )
+
+
+def _import(
+    source: Source, parse: Parser, producer: Producer, retention: RetentionCheck | None, *, has_trial: bool
+) -> None:
+    writer = LineImport(producer)
+    if has_trial and source.file is not None and os.path.isfile(source.file):
+        writer.check(source.trial(retention))
+        source, retention = source.after_trial(), None
+    blocks = (each for lines in source.blocks(before_wait=writer.flush) for each in parsed(lines, parse))
+    with progress_bar("Producing", total=os.path.getsize(source.file) if source.file else None) as advance:
+        writer.write(blocks if retention is None else within_retention(blocks, retention), advance)
+
+
+def _warning_once() -> Callable[[int, str], None]:
+    said: set[str] = set()
+
+    def warn_once(number: int, sentence: str) -> None:
+        if sentence not in said:
+            said.add(sentence)
+            warn(f"{sentence} (first in line {number})")
+
+    return warn_once
 
 
 def _line_checks(format: InputFormat, encoders: Encoders, *, tombstones: bool, like_kcat: bool) -> LineChecks:

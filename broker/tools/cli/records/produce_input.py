@@ -1,4 +1,4 @@
-"""What `millstream produce` adds to the shared reader: other tools' rules, checks of the topic, and whole files."""
+"""What `millstream produce` adds to the shared stages: Kafka's reader, checks of the topic, and whole files."""
 
 from __future__ import annotations
 
@@ -6,87 +6,77 @@ import json
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import cache, partial
 from typing import Any
 
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.line_files import LINE_BYTES_MAX, Chunk, InvalidLine, LineChecks, LineLimit, read_lines
+from millstream.broker.client.errors import InvalidRecord
+from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
-from millstream.broker.client.producer import InvalidRecord
 from millstream.broker.client.retention import RetentionCheck
-from millstream.broker.extensions.schemas.values.record_lines import (
-    Encoders,
-    InputFormat,
-    InputRecord,
-    LineParser,
-    is_exported,
-    line_parser,
-    timestamp_of,
-)
-from millstream.broker.text import unescaped
+from millstream.broker.extensions.record_files.line_checks import InvalidLine, LineChecks, Lines
+from millstream.broker.extensions.record_files.lines import LINE_BYTES_MAX, LineLimit, UnreadableLine, read_lines
+from millstream.broker.extensions.record_files.parsing import Parser
 from millstream.broker.tools.cli.output import counted
 from millstream.broker.tools.cli.records.console_properties import Properties
-from millstream.broker.tools.cli.records.line_import import LineImport
 from millstream.protocol.records import Header
-
-_TIMESTAMP = re.compile(rb'"t(?:imestamp|s)"\s*:\s*(\d{1,20})')
 
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """The lines of a `file` or of standard input, or else `value_files`. `retention` ignores the first `skip` lines."""
+    """The lines of a `file` or of standard input, or else `value_files`, without the first `skip` lines."""
 
     file: str | None
     value_files: Sequence[str]
     checks: LineChecks | None
     limit: Callable[[], LineLimit]
-    retention: RetentionCheck | None
     skip: int
 
-    def chunks(self) -> Iterator[Chunk]:
+    def blocks(self, before_wait: Callable[[], None]) -> Iterator[Lines]:
         if self.value_files:
-            found = _whole_files(self.value_files, self.limit())
-        else:
-            found = read_lines(self.file, self.checks, self.limit)
-        return found if self.retention is None else _within_retention(found, self.retention, self.skip)
+            return self._skipping(_whole_files(self.value_files, self.limit()))
+        return self._skipping(read_lines(self.file, self.checks, self.limit, before_wait))
 
-    def checked(self, lines: LineImport) -> Source:
-        """Read a regular file once in advance. Returns the same source, without the checks that have passed."""
-        lines.check(replace(self, checks=self.checks and replace(self.checks, warn=lambda sentence: None)).chunks())
-        return replace(self, checks=self.checks and replace(self.checks, is_checked=True), retention=None)
+    def trial(self, retention: RetentionCheck | None) -> Iterator[Lines]:
+        """Read a regular file in advance, without warnings. `retention` is for lines of JSON."""
+        checks = self.checks and replace(self.checks, warn=lambda sentence: None, warns=False)
+        for lines in self._skipping(read_lines(self.file, checks, self.limit)):
+            if retention is not None:
+                from millstream.broker.extensions.record_files.json_import import first_too_old
+
+                _refuse_old(first_too_old(lines, retention))
+            yield lines
+
+    def after_trial(self) -> Source:
+        return replace(self, checks=self.checks and replace(self.checks, refuses=False))
+
+    def _skipping(self, blocks: Iterator[Lines]) -> Iterator[Lines]:
+        for lines in blocks:
+            is_early = lines.numbers and lines.numbers[0] <= self.skip
+            yield lines.where([number > self.skip for number in lines.numbers]) if is_early else lines
 
 
-def input_parser(
-    kind: InputFormat,
-    encoders: Encoders,
-    *,
-    typed_separator: str | None,
-    key: str | None,
-    tombstones: bool,
-    like_kcat: bool,
-    escape: str | None,
-    warn: Callable[[str], None],
-) -> LineParser:
-    warn_once = cache(warn)
-    parser = partial(
-        line_parser, kind, tombstones=tombstones, encoders=encoders, key=key, warn=warn_once, escape=escape
-    )
-    parse = parser(key_separator=typed_separator)
-    if kind is InputFormat.JSON or not like_kcat:
-        return parse
-    parse_value = parser(key_separator=None)
-    separator = unescaped(typed_separator or "").encode("utf-8", "surrogateescape")
+def with_headers(parse: Parser, headers: Sequence[Header]) -> Parser:
+    def parse_block(lines: Lines) -> NewRecords:
+        records = parse(lines)
+        return records._replace(headers=[[*own, *headers] if own else headers for own in records.headers])
 
-    def parse_line(line: bytes) -> InputRecord | None:
-        if not line and not (tombstones and key is not None):
-            warn_once("-P skips empty lines, as kcat does. `millstream produce` writes them")
-            return None
-        record = parse(line) if separator in line else parse_value(line)
-        return record._replace(key=None) if record and tombstones and record.key == b"" else record
+    return parse_block
 
-    return parse_line
+
+def within_retention(
+    blocks: Iterator[tuple[Lines, NewRecords]], retention: RetentionCheck
+) -> Iterator[tuple[Lines, NewRecords]]:
+    """A record that is too old refuses its whole block."""
+    for lines, records in blocks:
+        _refuse_old(retention.refused_among(records.numbers, records.timestamps))
+        yield lines, records
+
+
+def _refuse_old(refused: tuple[int, str] | None) -> None:
+    if refused is not None:
+        raise InvalidLine(refused[0], f"{refused[1]}. To write it nevertheless, add --accept-loss")
 
 
 class ConsoleReader:
@@ -107,12 +97,13 @@ class ConsoleReader:
             raise typer.BadParameter(f"it is no regular expression: {error}", param_hint="headers.separator") from None
         properties.report_unused()
 
-    def __call__(self, line: bytes) -> InputRecord:
+    def __call__(self, number: int, line: bytes) -> NewRecord:
         """Raises InvalidRecord."""
         headers, rest = self._split(line, self._after_headers, "headers.delimiter")
         key, value = self._split(rest, self._after_key, "key.separator")
         pairs = [] if headers is None or headers == self._null else self._between_headers.split(headers)
-        return InputRecord(self._or_null(key), self._or_null(value), [self._header(pair) for pair in pairs if pair])
+        own = [self._header(pair) for pair in pairs if pair]
+        return NewRecord(number, self._or_null(key), self._or_null(value), own)
 
     def _split(self, text: bytes, separator: bytes | None, name: str) -> tuple[bytes | None, bytes]:
         if separator is None or (self._ignores_errors and separator not in text):
@@ -132,71 +123,64 @@ class ConsoleReader:
         return None if data == self._null else data
 
 
-def with_partitioner(
-    parse: LineParser, chosen: Partitioner | None, check: PartitionerCheck, *, tombstones: bool
-) -> LineParser:
+def with_partitioner(parse: Parser, chosen: Partitioner | None, check: PartitionerCheck, *, tombstones: bool) -> Parser:
     """A `chosen` partitioner overrules the partitions of lines with a key. Without one, `check` can refuse a key."""
 
-    def parse_line(line: bytes) -> InputRecord | None:
-        record = parse(line)
-        if record is None or record.key is None:
-            return record
-        if record.partition is not None:
-            return record if chosen is None else record._replace(partition=None)
-        if chosen is None and (reason := check.refusal(is_tombstone=tombstones or record.value is None)):
-            raise InvalidRecord(f"{reason}. Add --partitioner librdkafka, --partitioner java, or --partition NUMBER")
-        return record
+    def parse_block(lines: Lines) -> NewRecords:
+        records = parse(lines)
+        if chosen is not None:
+            return records.placed_by_key()
+        if refused := check.refused_among(records, as_tombstones=tombstones):
+            advice = "Add --partitioner librdkafka, --partitioner java, or --partition NUMBER"
+            raise InvalidLine(refused[0], f"{refused[1]}. {advice}")
+        return records
 
-    return parse_line
+    return parse_block
 
 
-def with_same_partitions(parse: LineParser, client: Client, topic: str) -> LineParser:
+def with_same_partitions(parse: Parser, client: Client, topic: str) -> Parser:
     """Refuse exported keys if their topic is known to have another number of partitions than `topic`."""
+    from millstream.broker.extensions.record_files.json_import import is_exported
+
     is_checked = False
 
-    def parse_line(line: bytes) -> InputRecord | None:
+    def parse_block(lines: Lines) -> NewRecords:
         nonlocal is_checked
-        record = parse(line)
-        if not is_checked and record is not None and record.key is not None and record.partition is not None:
-            is_checked = True
-            if is_exported(line):
-                _compare_partitions(client, json.loads(line.decode(errors="replace")), topic)
-        return record
+        records = parse(lines)
+        for number, key, _, _, partition, _ in () if is_checked else zip(*records, strict=True):
+            if key is not None and partition is not None:
+                line = lines.texts[lines.numbers.index(number)]
+                if is_exported(line):
+                    _compare_partitions(client, number, json.loads(line.decode(errors="replace")), topic)
+                is_checked = True
+                break
+        return records
 
-    return parse_line
+    return parse_block
 
 
-def _compare_partitions(client: Client, exported: dict[str, Any], target: str) -> None:
+def _compare_partitions(client: Client, number: int, exported: dict[str, Any], target: str) -> None:
     source, before = str(exported["topic"]), exported.get("partition_count")
     if type(before) is not int:  # only the console's downloads have it
         # A topic that is missing, or that the user may not describe, has no partitions in the response.
         before = len(client.retry(lambda: client.metadata([source])).topics[0].partitions)
     if before and before != (count := len(client.partitions(target))):
-        raise InvalidRecord(
+        raise InvalidLine(
+            number,
             f"the lines are of {counted(before, 'partition')}, and {target} has {count}, so producers would "
             "write the keys to other partitions. To place them again, add --partitioner java or --partitioner "
-            "librdkafka. To keep the partition numbers, add --as-written"
+            "librdkafka. To keep the partition numbers, add --as-written",
         )
 
 
-def _within_retention(chunks: Iterator[Chunk], retention: RetentionCheck, skip: int) -> Iterator[Chunk]:
-    """Pass on chunks of JSON lines. Raises InvalidLine instead of a chunk that has a record which is too old."""
-    count = 0
-    for lines, size in chunks:
-        # Parsing every line twice would halve the rate, so only suspicious chunks are parsed here.
-        if any(map(retention.refusal, map(int, set(_TIMESTAMP.findall(b"\n".join(filter(None, lines))))))):
-            for number, line in enumerate(lines, count + 1):
-                if line and number > skip and (reason := retention.refusal(timestamp_of(line))):
-                    raise InvalidLine(number, f"{reason}. To write it nevertheless, add --accept-loss")
-        count += len(lines)
-        yield lines, size
-
-
-def _whole_files(files: Sequence[str], limit: LineLimit) -> Iterator[Chunk]:
-    """Each file as if it were one line. Raises InvalidRecord or OSError."""
+def _whole_files(files: Sequence[str], limit: LineLimit) -> Iterator[Lines]:
+    """Each file as if it were one line. Raises InvalidLine or OSError."""
     limit = limit if limit.bytes_max <= LINE_BYTES_MAX else LineLimit()
-    for name in files:
+    for number, name in enumerate(files, 1):
         with open(name, "rb") as file:
             content = file.read(limit.bytes_max + 1)
-        limit.check(name, len(content))
-        yield [content], len(content)
+        try:
+            limit.check(name, len(content))
+        except InvalidRecord as error:
+            raise UnreadableLine(number, str(error)) from None
+        yield Lines([number], [content], number, len(content))

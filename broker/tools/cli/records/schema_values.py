@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.exact_json import read_exactly, write_exactly
-from millstream.broker.client.record_objects import Decoded
 from millstream.broker.client.registry import RegistryClient
+from millstream.broker.exact_json import rewrite_exactly
+from millstream.broker.extensions.record_files.templates import Block, Decoded
 from millstream.broker.extensions.schemas.values.decoding import (
     DECODED_WITH,
     Decoder,
@@ -16,11 +16,10 @@ from millstream.broker.extensions.schemas.values.decoding import (
     decode,
 )
 from millstream.broker.extensions.schemas.values.encoding import Encoder
-from millstream.broker.extensions.schemas.values.framing import SchemaUse, Side, data_of, framed
+from millstream.broker.extensions.schemas.values.framing import Framed, SchemaUse, Side, framed
 from millstream.broker.extensions.schemas.values.registry_lookups import asking, result_of
 from millstream.broker.extensions.schemas.values.schemas import find_schema, find_used, find_version, require_packages
 from millstream.broker.tools.cli.output import say, visible_json
-from millstream.protocol.records import Record
 
 SCHEMAS_MAX = 500
 
@@ -35,9 +34,12 @@ class ValueDecoder:
         self._schemas: dict[tuple[str, SchemaUse], Schemas] = {}
         self._reasons = Reasons()
 
-    def __call__(self, topic: str, record: Record, side: Side) -> Decoded | None:
-        """Decode the key or value of a record. None if the data is not decoded. Raises ClientError."""
-        data = framed(data_of(record, side), record.headers, side)
+    def __call__(self, block: Block, side: Side) -> list[Decoded | None]:
+        """A `Decode` function. Raises ClientError."""
+        pairs = zip(block.data(side), block.records.headers, strict=True)
+        return [self._decoded(block.topic, framed(data, headers, side), side) for data, headers in pairs]
+
+    def _decoded(self, topic: str, data: Framed | None, side: Side) -> Decoded | None:
         if data is None:
             return None
         if (key := (topic, data.schema)) not in self._schemas:
@@ -52,7 +54,7 @@ class ValueDecoder:
         text = reading.text
         if "\n" in text or "NaN" in text or "Infinity" in text:
             with suppress(ValueError, RecursionError):  # too many digits or levels for Python
-                text = visible_json(write_exactly(read_exactly(text)))
+                text = visible_json(rewrite_exactly(text).decode())
         return Decoded(schema.id, text)
 
     def _load(self, topic: str, name: SchemaUse) -> Schemas:

@@ -12,10 +12,10 @@ from support.processes.ports import free_ports
 from support.thread_node import NOW_MS, ThreadNode
 from support.waiting import DEADLINE_S, wait_until
 
+from millstream.broker.client.new_records import NewRecord
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.share_groups import set_start_offsets
 from millstream.broker.extensions.console.messages.import_partitions import placed
-from millstream.broker.extensions.schemas.values.record_lines import InputRecord
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import KafkaError
 
@@ -241,7 +241,7 @@ def test_duplicate_is_incomplete_when_a_record_is_refused(console, orders):
 @pytest.mark.parametrize(("count", "may_move", "modulo"), [(3, True, 3), (2, False, 2), (5, True, 5), (5, False, 3)])
 def test_imported_keys_go_where_their_producer_writes_them_or_get_a_warning(count, may_move, modulo):
     keys, warnings = [b"%d" % number for number in range(20)], []
-    records = [InputRecord(key, b"", [], zlib.crc32(key) % 3, None) for key in keys]
+    records = [NewRecord(1, key, b"", [], zlib.crc32(key) % 3, None) for key in keys]
 
     found = placed(records, count, warnings.append, may_move=may_move)
 

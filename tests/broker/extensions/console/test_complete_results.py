@@ -8,11 +8,11 @@ from urllib.request import urlopen
 
 import pytest
 
+from millstream.broker.client.new_records import NewRecord
 from millstream.broker.extensions.console.cluster.cluster_views import TOPICS_MAX, _first_ones
 from millstream.broker.extensions.console.messages.import_partitions import placed
 from millstream.broker.extensions.console.messages.messages import BYTES_MAX, SEARCH_PARTITIONS_MAX
 from millstream.broker.extensions.console.messages.positions import parse_positions, positions_text
-from millstream.broker.extensions.schemas.values.record_lines import InputRecord
 from millstream.broker.network.http_connection import HEADER_BYTES_MAX
 from millstream.protocol.partitioner import partition_of
 
@@ -101,7 +101,7 @@ def test_import_moves_keys_unless_the_format_or_an_equal_source_keeps_them(
 @pytest.mark.parametrize("partitioner", [partition_of, lambda key, count: zlib.crc32(key) % count], ids=["Java", "C"])
 @pytest.mark.parametrize(("before", "after"), [(2, 6), (6, 2), (6, 6), (50, 100), (500, 500)])
 def test_imported_keys_go_where_their_producer_writes_them_next(partitioner, before, after):
-    records, said = [InputRecord(key, b"", partition=partitioner(key, before)) for key in KEYS], []
+    records, said = [NewRecord(1, key, b"", partition=partitioner(key, before)) for key in KEYS], []
 
     found = placed(records, after, said.append, may_move=True)
 
@@ -111,14 +111,14 @@ def test_imported_keys_go_where_their_producer_writes_them_next(partitioner, bef
 
 @pytest.mark.parametrize(("keys", "count", "warnings"), [(KEYS, 2, 0), (KEYS, 6, 1), ([None] * 4, 6, 0)])
 def test_import_keeps_partitions_that_no_usual_partitioner_has_chosen(keys, count, warnings):
-    records, said = [InputRecord(key, b"", partition=index % 2) for index, key in enumerate(keys)], []
+    records, said = [NewRecord(1, key, b"", partition=index % 2) for index, key in enumerate(keys)], []
 
     assert placed(records, count, said.append, may_move=True) == records
     assert len(said) == warnings
 
 
 def test_few_keys_keep_their_partitions_if_the_download_names_the_same_count():
-    records, said = [InputRecord(KEYS[0], b"", partition=0)], []
+    records, said = [NewRecord(1, KEYS[0], b"", partition=0)], []
     assert placed(records, 60, said.append, may_move=True) != records
 
     assert placed(records, 60, pytest.fail, may_move=True, source_count=60) == records

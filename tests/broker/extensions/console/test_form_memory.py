@@ -5,11 +5,12 @@ from urllib.parse import urlencode
 
 import pytest
 
-from millstream.broker.client.line_files import LineChecks, numbered_lines_of
 from millstream.broker.extensions.console.console import _form
 from millstream.broker.extensions.console.known_fields import FormRules
 from millstream.broker.extensions.console.messages.line_sending import _records
-from millstream.broker.extensions.schemas.values.record_lines import NO_SCHEMAS
+from millstream.broker.extensions.record_files.line_checks import LineChecks
+from millstream.broker.extensions.record_files.lines import lines_of
+from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS
 
 
 def with_peak_bytes(work):
@@ -38,7 +39,9 @@ def test_short_lines_are_not_kept_as_objects():
 
     (records, _), peak_bytes = with_peak_bytes(lambda: _records(text, form, NO_SCHEMAS, 1, print))
 
-    assert [(number, value) for number, _, value, *_ in records] == [(each + 1, b"7") for each in range(30_000)]
+    assert [(row.number, row.value) for block in records for row in block.rows()] == [
+        (each + 1, b"7") for each in range(30_000)
+    ]
     assert peak_bytes < 30 * len(text)
 
 
@@ -47,7 +50,7 @@ def test_short_lines_are_checked_in_small_blocks():
     text = b"ab\n" * 90_000
     checks = LineChecks("", print)
 
-    count, peak_bytes = with_peak_bytes(lambda: sum(1 for _ in numbered_lines_of(text, "lines.txt", checks)))
+    count, peak_bytes = with_peak_bytes(lambda: sum(len(each.texts) for each in lines_of(text, "lines.txt", checks)))
 
     assert count == 90_000
     assert peak_bytes < 10 * len(text)

@@ -8,11 +8,12 @@ from functools import cache
 from random import Random
 
 import pytest
+from support.record_lines import line_parser
 
+from millstream.broker.extensions.record_files.parsing import Encoders
 from millstream.broker.extensions.schemas.values.decoding import Decoder
 from millstream.broker.extensions.schemas.values.doubts import WARNINGS_MAX, DoubtReport
 from millstream.broker.extensions.schemas.values.encoding import Encoder
-from millstream.broker.extensions.schemas.values.record_lines import Encoders, InputFormat, line_parser
 from millstream.broker.extensions.schemas.values.schemas import ValueSchema
 from millstream.broker.tools.testing.schema_records import as_json
 from millstream.protocol.records.varint import encode_varint
@@ -332,7 +333,7 @@ def test_clear_choice_of_a_message_gets_no_warning(value):
 )
 def test_printed_value_and_exported_line_keep_a_type_that_would_be_refused(kind, schema, payload, plain):
     encoder, decoder = codec(kind, schema)
-    parse = line_parser(InputFormat.JSON, key_separator=None, tombstones=False, encoders=Encoders(None, encoder))
+    parse = line_parser("json", Encoders(None, encoder))
 
     for line in ({"value": json.loads(decoder.read(payload).text)}, {"value": plain, "value_schema": 1}):
         assert parse(json.dumps(line).encode()).value[5:] == payload

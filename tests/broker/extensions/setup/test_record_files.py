@@ -13,8 +13,12 @@ from dataclasses import replace
 
 import pytest
 
-from millstream.broker.client.line_files import CHUNK_BYTES, INDENTED_BYTES_MAX, ROW_BYTES_MAX, LineChecks, read_lines
-from millstream.broker.extensions.schemas.values.record_lines import NO_SCHEMAS, InputFormat
+from millstream.broker.extensions.record_files.csv_rows import ROW_BYTES_MAX
+from millstream.broker.extensions.record_files.formats import InputFormat
+from millstream.broker.extensions.record_files.json_documents import INDENTED_BYTES_MAX
+from millstream.broker.extensions.record_files.line_checks import LineChecks
+from millstream.broker.extensions.record_files.lines import CHUNK_BYTES, read_lines
+from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS
 from millstream.broker.extensions.setup.description import Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.record_files import PackedRecords, read_records
 from millstream.broker.tools.bench import payload
@@ -119,9 +123,10 @@ def test_comments_without_indented_json_are_records(saved, text):
 def test_indented_values_keep_their_bytes_and_each_has_its_own_line_number(saved):
     file = saved(b'[\n 1.10, "\xe9\xc3\xa0", {\n "a":\n 1e999\n },\n 4\n]')
 
-    found = [line for lines, _ in read_lines(file.path, LineChecks("", print)) for line in lines]
+    blocks = list(read_lines(file.path, LineChecks("", print)))
 
-    assert found == [None, b"1.10", b'"\xe9\xc3\xa0"', b'{"a":1e999}', None, b"4"]
+    assert [text for each in blocks for text in each.texts] == [b"1.10", b'"\xe9\xc3\xa0"', b'{"a":1e999}', b"4"]
+    assert [number for each in blocks for number in each.numbers] == [2, 3, 4, 6]
 
 
 @pytest.mark.parametrize("indent", [2, None])
@@ -274,7 +279,7 @@ def test_quotation_marks_far_apart_are_no_cell(saved):
 def test_blank_last_line_stays_for_tombstones(saved):
     checks = LineChecks("", pytest.fail, keeps_blank=True)
 
-    assert [lines for lines, _ in read_lines(saved("{}\n\n").path, checks)] == [[b"{}", b""]]
+    assert [each.texts for each in read_lines(saved("{}\n\n").path, checks)] == [[b"{}", b""]]
 
 
 @pytest.mark.parametrize(

@@ -14,11 +14,12 @@ from support.processes.group_members import Members
 from millstream import __version__
 from millstream.broker.client.configs import describe_many_configs
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.client.offsets import commit_offsets
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.reassignments import reassign
 from millstream.broker.config.group_configs import PAUSE
-from millstream.broker.extensions.schemas.values.record_lines import NO_SCHEMAS, InputFormat, line_parser
+from millstream.broker.extensions.record_files.line_checks import Lines
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
 from millstream.broker.tools.cli.records.line_import import LineImport
@@ -206,16 +207,12 @@ def test_produce_with_acks_0_warns_only_when_the_broker_does_not_answer(start_br
 def test_import_continues_at_the_line_whose_schema_could_not_be_read(
     broker: BrokerProcess, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    parse = line_parser(InputFormat.VALUE, key_separator=None, tombstones=False, encoders=NO_SCHEMAS, key=None)
-
-    def parse_the_first(line: bytes) -> Any:
-        if line != b"first":
-            raise ClientError("the registry does not answer")
-        return parse(line)
+    def blocks():
+        yield Lines([1], [b"first"], 1), NewRecords.of([NewRecord(1, None, b"first")])
+        raise ClientError("the registry does not answer")
 
     with connected(broker.bootstrap) as client, pytest.raises(ClientError):
-        lines = LineImport(Producer(client, "stopped-import"), parse_the_first, headers=[], skip=0)
-        lines.write([([b"first"], 6), ([b"second"], 7)], lambda size: None)
+        LineImport(Producer(client, "stopped-import")).write(blocks(), lambda size: None)
 
     assert capfd.readouterr().err.endswith("add --skip-lines 1\n")
 

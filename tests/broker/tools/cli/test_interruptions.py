@@ -9,13 +9,22 @@ import sys
 from pathlib import Path
 
 import pytest
+from style.source_files import ROOT
 from support.processes.broker_process import BrokerProcess
+from support.waiting import wait_until
 
+import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.offsets import committed_offsets
 from millstream.broker.tools.cli.app import run
 
 WAIT_S = 60
+IMPORT = """
+from millstream.broker.tools.cli.records import line_import
+from support.other_software import run_command
+line_import.GRACE_S = {grace_s}
+run_command()
+"""
 
 
 def consumer(broker: BrokerProcess, topic: str, *arguments: str) -> subprocess.Popen[bytes]:
@@ -91,3 +100,28 @@ def test_interrupted_import_says_how_to_continue(broker: BrokerProcess, number: 
     assert producer.returncode == 130
     # The acknowledgement of the second line may still be on its way.
     assert re.search(r"up to line [12] .* --skip-lines [12]", errors)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("answers", [True, False])
+def test_interrupted_import_waits_briefly_for_the_requests_in_flight(answers: bool, tmp_path: Path) -> None:
+    """With their responses, it knows exactly where to continue."""
+    path, keys = tmp_path / "lines", [b"%d" % number for number in range(50_000)]
+    path.write_bytes(b"".join(key + b":" + b"x" * 200 + b"\n" for key in keys))
+    with millstream.Cluster() as cluster:
+        cluster.create_topic("orders", partitions=3)
+        fault = cluster.delay("Produce", seconds=600, skip=1) if answers else cluster.silence("Produce", skip=1)
+        arguments = ["produce", "orders", "-b", cluster.bootstrap, "-f", str(path), "-K", ":", "--timeout", "600"]
+        command = [sys.executable, "-c", IMPORT.format(grace_s=600 if answers else 1), *arguments]
+        with subprocess.Popen(command, cwd=ROOT / "tests", stderr=subprocess.PIPE) as producer:
+            wait_until(lambda: fault.applied)
+            producer.terminate()
+            if answers:
+                fault.remove()
+            errors = producer.communicate(timeout=WAIT_S)[1].decode()
+        cluster.clear_faults()
+
+        assert producer.returncode == 130
+        assert ("may be written as well" in errors) != answers
+        assert run([*arguments, *re.search(r"--skip-lines \d+", errors)[0].split()]) == 0
+        assert sorted(each.key for each in cluster.records("orders")) == sorted(keys)

@@ -7,14 +7,13 @@ import ssl
 from contextlib import closing
 
 import pytest
+from support.record_lines import InputRecord, line_parser
 
-from millstream.broker.client.producer import InvalidRecord
-from millstream.broker.extensions.schemas.values.record_lines import NO_SCHEMAS, InputFormat, InputRecord, line_parser
+from millstream.broker.extensions.record_files.line_checks import InvalidLine
 from millstream.broker.security.client_config import with_librdkafka_settings
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.other_tools.kcat_options import spelled_out
 from millstream.broker.tools.cli.output import warn
-from millstream.broker.tools.cli.records.produce_input import input_parser
 from millstream.broker.tools.testing import ClusterClient
 
 KCAT_LINE = (
@@ -24,19 +23,18 @@ KCAT_LINE = (
 
 
 def parser(**options):
-    defaults = {"typed_separator": None, "key": None, "tombstones": False, "like_kcat": True, "escape": None}
-    return input_parser(InputFormat.VALUE, NO_SCHEMAS, warn=warn, **defaults | options)
+    return line_parser("value", warn=warn, like_kcat=True, escape=None, **options)
 
 
 @pytest.mark.parametrize(
     ("options", "line", "record"),
     [
-        ({"typed_separator": r"\t"}, b"a\tb\\tc", InputRecord(b"a", b"b\\tc")),
-        ({"typed_separator": r"\x01"}, b"a\x01b", InputRecord(b"a", b"b")),
-        ({"typed_separator": r"\\"}, rb"a\\b", InputRecord(b"a", b"b")),
-        ({"typed_separator": ":"}, b"b", InputRecord(None, b"b")),
-        ({"typed_separator": ":", "key": "k"}, b"b", InputRecord(b"k", b"b")),
-        ({"typed_separator": ":", "tombstones": True}, b":b", InputRecord(None, b"b")),
+        ({"key_separator": r"\t"}, b"a\tb\\tc", InputRecord(b"a", b"b\\tc")),
+        ({"key_separator": r"\x01"}, b"a\x01b", InputRecord(b"a", b"b")),
+        ({"key_separator": r"\\"}, rb"a\\b", InputRecord(b"a", b"b")),
+        ({"key_separator": ":"}, b"b", InputRecord(None, b"b")),
+        ({"key_separator": ":", "key": "k"}, b"b", InputRecord(b"k", b"b")),
+        ({"key_separator": ":", "tombstones": True}, b":b", InputRecord(None, b"b")),
         ({}, b"", None),
     ],
 )
@@ -45,7 +43,7 @@ def test_line_becomes_the_record_that_kcat_writes(options, line, record):
 
 
 def test_json_line_of_kcat_keeps_all_bytes():
-    parse = line_parser(InputFormat.JSON, key_separator=None, tombstones=False, warn=pytest.fail)
+    parse = line_parser("json", warn=pytest.fail)
     headers = [("a", b"b"), ("n", None), ("a", b"")]
     assert parse(KCAT_LINE) == InputRecord(b"\xff", b"\xfe\x01", headers, 2, 1_700_000_000_000)
 
@@ -61,16 +59,16 @@ def test_json_line_of_kcat_keeps_all_bytes():
     ],
 )
 def test_line_that_would_lose_something_is_refused_unless_it_is_meant(kind, line, reason):
-    with pytest.raises(InvalidRecord, match=f"{reason}.*--as-written"):
-        line_parser(InputFormat(kind), key_separator=None, tombstones=False)(line)
+    with pytest.raises(InvalidLine, match=f"{reason}.*--as-written"):
+        line_parser(kind)(line)
 
-    assert line_parser(InputFormat(kind), key_separator=None, tombstones=False, escape=None)(line)
+    assert line_parser(kind, escape=None)(line)
 
 
 def test_line_that_only_resembles_an_export_is_a_value():
     line = b'{"topic": "t", "partition": 0, "offset": 1, "lag": 7}'
 
-    assert line_parser(InputFormat.VALUE, key_separator=None, tombstones=False)(line) == InputRecord(None, line)
+    assert line_parser("value")(line) == InputRecord(None, line)
 
 
 @pytest.mark.slow

@@ -10,12 +10,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.processes.broker_process import BrokerProcess
+from support.record_lines import InputRecord, line_parser, printed
 
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import list_offsets
 from millstream.broker.client.producer import Producer
-from millstream.broker.extensions.schemas.values.record_lines import InputFormat, InputRecord, line_parser
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
 from millstream.broker.tools.cli.records.record_formats import Format, formatter
@@ -35,7 +35,7 @@ records = st.builds(
     partition=st.integers(0, PARTITIONS - 1),
     timestamp=st.one_of(st.just(-1), st.integers(0, 2**40)),  # a broker refuses those in the future
 )
-parse_json = line_parser(InputFormat.JSON, key_separator=None, tombstones=False)
+parse_json = line_parser("json")
 
 
 @settings(max_examples=50)
@@ -43,8 +43,8 @@ parse_json = line_parser(InputFormat.JSON, key_separator=None, tombstones=False)
 def test_every_record_is_read_as_it_was_printed(record: InputRecord) -> None:
     assert record.partition is not None
     assert record.timestamp is not None
-    printed = Record(7, record.timestamp, record.key, record.value, list(record.headers))
-    line = formatter(Format.JSON, "")("orders", record.partition, printed)
+    stored = Record(7, record.timestamp, record.key, record.value, list(record.headers))
+    line = printed(formatter(Format.JSON, ""), stored, partition=record.partition).removesuffix(b"\n")
     assert b"\n" not in line
     assert parse_json(line) == record
 
@@ -110,9 +110,9 @@ def test_copied_topic_is_equal(
 
 def write_lines(path: Path, found: dict[int, list[Record]]) -> None:
     """What `millstream consume --json` prints. Its own output goes to the stdout of this process."""
-    print_line = formatter(Format.JSON, "")
-    lines = [print_line("source", partition, record) for partition, kept in found.items() for record in kept]
-    path.write_bytes(b"".join(line + b"\n" for line in lines))
+    printer = formatter(Format.JSON, "")
+    lines = [printed(printer, record, "source", partition) for partition, kept in found.items() for record in kept]
+    path.write_bytes(b"".join(lines))
 
 
 def contents_of(broker: BrokerProcess, topic: str) -> dict[int, list[Record]]:

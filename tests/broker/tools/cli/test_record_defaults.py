@@ -7,8 +7,8 @@ import sys
 import pytest
 from support.thread_node import NOW_MS, ThreadNode
 
-from millstream.broker.client.line_files import CHUNK_BYTES
 from millstream.broker.client.offsets import committed_offsets, end_offsets
+from millstream.broker.extensions.record_files.lines import CHUNK_BYTES
 from millstream.broker.tools.cli.app import run
 
 DAY_MS = 24 * 3600 * 1000

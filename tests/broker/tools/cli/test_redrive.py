@@ -142,19 +142,20 @@ def test_stopped_redrive_continues_without_losing_or_repeating_a_record(
 ) -> None:
     """The user presses Ctrl-C when the command has sent `skip` such requests, before or after the next one."""
     queue = Queue(cluster, topic, JOBS)
-    send, sent = Connection.send, itertools.count()
+    start, sent = Connection.start, itertools.count()
 
     def interrupted(self: Connection, request: Any, *arguments: Any, **options: Any) -> Any:
         is_last = type(request) is request_type and next(sent) == skip
         if is_last and not served:
             raise KeyboardInterrupt
-        response = send(self, request, *arguments, **options)
+        receive = start(self, request, *arguments, **options)
         if is_last:
+            receive()
             raise KeyboardInterrupt
-        return response
+        return receive
 
     with monkeypatch.context() as context:
-        context.setattr(Connection, "send", interrupted)
+        context.setattr(Connection, "start", interrupted)
         assert redrive(queue, "--execute") != 0
     assert 0 < queue.returned().total() < JOBS
     capsys.readouterr()

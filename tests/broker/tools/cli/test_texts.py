@@ -11,10 +11,11 @@ from pathlib import Path
 import pytest
 import typer
 from kafka.partitioner.default import murmur2 as murmur2_of_kafka_python
+from support.record_lines import printed
 
 from millstream.broker.client.client import parse_addresses
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.line_files import read_lines
+from millstream.broker.extensions.record_files.lines import read_lines
 from millstream.broker.tools.cli.cluster.screen import PlainScreen
 from millstream.broker.tools.cli.cluster.state import ClusterState
 from millstream.broker.tools.cli.options import parse_partitions, parse_settings, parse_time_ms
@@ -101,7 +102,7 @@ BINARY = Record(8, -1, None, b"\xff\x00", [])
     ],
 )
 def test_record_is_formatted_as_a_line(kind: Format, record: Record, line: bytes) -> None:
-    assert formatter(kind, "=")("orders", 3, record) == line
+    assert printed(formatter(kind, "="), record) == line + b"\n"
 
 
 @pytest.mark.parametrize(
@@ -112,7 +113,7 @@ def test_record_is_formatted_as_a_line(kind: Format, record: Record, line: bytes
     ],
 )
 def test_template_has_the_fields_of_kcat(template: str, text: bytes) -> None:
-    assert formatter(parse_format(template), "")("orders", 3, RECORD) == text
+    assert printed(formatter(parse_format(template), ""), RECORD) == text
 
 
 def test_unknown_formats_are_refused() -> None:
@@ -124,12 +125,12 @@ def test_unknown_formats_are_refused() -> None:
 def test_values_cannot_change_the_terminal() -> None:
     record = Record(7, 1, b"\x1b[2J", b"a\tb\n\x1b]0;title\x07\x9b\xe2\x80\xae", [])
     on_terminal = formatter(Format.KEY_VALUE, "=", for_terminal=True)
-    assert on_terminal("orders", 3, record) == b"\\x1b[2J=a\tb\n\\x1b]0;title\\x07\\x9b\\u202e"
-    assert formatter(Format.VALUE, "")("orders", 3, record) == record.value
+    assert printed(on_terminal, record) == b"\\x1b[2J=a\tb\n\\x1b]0;title\\x07\\x9b\\u202e\n"
+    assert printed(formatter(Format.VALUE, ""), record) == record.value + b"\n"
 
 
 def test_json_uses_base64_when_bytes_are_not_utf_8() -> None:
-    assert json.loads(formatter(Format.JSON, "")("orders", 3, RECORD)) == {
+    assert json.loads(printed(formatter(Format.JSON, ""), RECORD)) == {
         "topic": "orders",
         "partition": 3,
         "offset": 7,
@@ -138,7 +139,7 @@ def test_json_uses_base64_when_bytes_are_not_utf_8() -> None:
         "value": "café",
         "headers": [{"key": "source", "value": "import"}, {"key": "none", "value": None}],
     }
-    binary = json.loads(formatter(Format.JSON, "")("orders", 3, BINARY))
+    binary = json.loads(printed(formatter(Format.JSON, ""), BINARY))
     assert (binary["key"], binary["value_base64"]) == (None, "/wA=")
 
 
@@ -146,7 +147,7 @@ def test_read_lines_returns_the_last_line_without_a_newline(tmp_path: object) ->
     path = f"{tmp_path}/lines"
     with open(path, "wb") as file:
         file.write(b"one\r\n\ntwo\nthree")
-    assert [line for lines, _ in read_lines(path, None) for line in lines] == [b"one", b"", b"two", b"three"]
+    assert [line for lines in read_lines(path, None) for line in lines.texts] == [b"one", b"", b"two", b"three"]
 
 
 def test_table_cells_are_formatted_as_text() -> None:

@@ -3,10 +3,21 @@
 from __future__ import annotations
 
 import json
+import re
+from collections import Counter
+from collections.abc import Callable
 from contextlib import suppress
+from functools import cache
 from typing import Any
 
+import msgspec
+
+# What msgspec raises for text that it does not accept.
+NOT_DECODED = (msgspec.DecodeError, ValueError, RecursionError)
 _NO_VALUE = object()
+_ESCAPED_COLON = re.compile(rb"u003[aA]")
+_encode = msgspec.json.Encoder().encode
+_decode_raw = msgspec.json.Decoder(float_hook=msgspec.Raw).decode
 
 
 class ExactNumber(float):
@@ -32,6 +43,52 @@ def read_exactly(text: str) -> Any:
 
     NaN and Infinity become text, because JSON has no such numbers. Raises ValueError and RecursionError."""
     return json.loads(text, parse_float=read_number, parse_constant=str)
+
+
+def parse_json(text: str, parse_float: Callable[[str], float] | None = None) -> Any:
+    """Like `json.loads`, but an object with two values for one key is an error. Raises ValueError."""
+    try:
+        return _decoder(parse_float).decode(text)
+    except RecursionError:
+        raise ValueError("it is nested too deeply") from None
+
+
+@cache
+def _decoder(parse_float: Callable[[str], float] | None) -> json.JSONDecoder:
+    """Building a decoder takes as long as parsing a short line."""
+    return json.JSONDecoder(object_pairs_hook=_object, parse_float=parse_float)
+
+
+def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
+        repeated = next(name for name, count in Counter(name for name, _ in pairs).items() if count > 1)
+        raise ValueError(f'an object has "{repeated}" twice')
+    return fields
+
+
+def json_problem(error: ValueError) -> str:
+    """The error message for invalid JSON. It gives the line number only if the JSON text has several lines."""
+    reason = str(error)
+    if isinstance(error, json.JSONDecodeError):
+        line = f"line {error.lineno}, " if "\n" in error.doc.strip() else ""
+        reason = f"{error.msg} at {line}column {error.colno}"
+    return f"it is not valid JSON: {reason}"
+
+
+def rewrite_exactly(text: str) -> bytes:
+    """`write_exactly` of `read_exactly`, in UTF-8. msgspec does it faster, if it accepts the text."""
+    try:
+        return msgspec.json.format(_encode(_decode_raw(text)), indent=0)
+    except NOT_DECODED:
+        return write_exactly(read_exactly(text)).encode()
+
+
+def keeps_all_names(text: bytes, rewritten: bytes) -> bool:
+    """A quick proof that no object in `text` has a name twice, which msgspec would accept. False proves nothing.
+
+    `rewritten` is what msgspec writes after it has read the text. Each name that it drops takes a colon with it."""
+    return text.count(b":") == rewritten.count(b":") and _ESCAPED_COLON.search(text) is None
 
 
 def write_exactly(value: Any, separators: tuple[str, str] = (", ", ": ")) -> str:

@@ -1,28 +1,31 @@
-"""Lines as records: a value, a key and a value, or JSON as `millstream consume --json` or `kcat -J` prints it."""
+"""Lines that are whole records, as `millstream consume --json`, the console's download or `kcat -J` has them.
+
+`JsonParser._parse` defines the format, and explains each mistake. Blocks of usual lines take the fast path in
+json_usual.py.
+"""
 
 from __future__ import annotations
 
 import base64
 import codecs
 import json
-from collections.abc import Callable, Mapping, Sequence
-from enum import StrEnum
-from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from millstream.broker.client.exact_json import read_number
-from millstream.broker.client.line_files import ONE_LINE_EACH
-from millstream.broker.client.number_types import NumberType
-from millstream.broker.client.producer import InvalidRecord
-from millstream.broker.client.record_objects import original_of, plain_field
-from millstream.broker.config.text_files import parse_json
-from millstream.broker.extensions.schemas.values.doubts import DoubtReport, raise_refusal
+from millstream.broker.client.errors import InvalidRecord
+from millstream.broker.client.new_records import NewRecord, NewRecords
+from millstream.broker.exact_json import json_problem, parse_json, read_number
+from millstream.broker.extensions.record_files.json_export import original_of, plain_field
+from millstream.broker.extensions.record_files.json_usual import usual_records, usual_timestamps
+from millstream.broker.extensions.record_files.line_checks import ONE_LINE_EACH, Lines
+from millstream.broker.extensions.record_files.parsing import Encoders, Reporter, each_line
 from millstream.broker.extensions.schemas.values.framing import SIDES, Side, framed, schema_header, with_schema_header
-from millstream.broker.text import unescaped
+from millstream.broker.number_types import NumberType
 from millstream.broker.times import looks_like_seconds
 from millstream.protocol.records import Header
 
 if TYPE_CHECKING:
+    from millstream.broker.client.retention import RetentionCheck
+    from millstream.broker.extensions.schemas.values.doubts import DoubtReport
     from millstream.broker.extensions.schemas.values.encoding import Encoder
 
 INTEGER_MAX = 2**63 - 1
@@ -46,40 +49,7 @@ KCAT_FIELDS = {
 }
 # A refusal names so many unknown fields, each with so many characters.
 UNKNOWN_FIELDS_MAX, NAME_LENGTH_MAX = 10, 50
-CSV_COLUMNS = ("partition", "offset", "time", "key", "value", "headers")
-_CSV_HEADING = ",".join(CSV_COLUMNS).encode()
 HEADER_FIELDS = {"key", "value", "value_base64"}
-
-
-class InputFormat(StrEnum):
-    VALUE = "value"
-    JSON = "json"
-
-
-class InputRecord(NamedTuple):
-    """The record that one line describes. `partition` and `timestamp` are None if the producer chooses them."""
-
-    key: bytes | None
-    value: bytes | None
-    headers: Sequence[Header] = ()
-    partition: int | None = None
-    timestamp: int | None = None
-
-
-class Encoders(NamedTuple):
-    """The encoders that write keys and values with a schema. None leaves the text as it is."""
-
-    key: Encoder | None = None
-    value: Encoder | None = None
-
-
-# Parses one line into a record. Returns None for a line that is skipped, such as a blank one. Raises InvalidRecord.
-LineParser = Callable[[bytes], InputRecord | None]
-NO_SCHEMAS = Encoders()
-_SCHEMA_OPTIONS: Mapping[Side, str] = {
-    "key": "use --schema-registry, with --key-schema-id or a subject TOPIC-key",
-    "value": "use --schema-registry, with --schema-id or a subject TOPIC-value",
-}
 
 
 class _Writing(NamedTuple):
@@ -88,61 +58,48 @@ class _Writing(NamedTuple):
     encoder: Encoder | None
     report: DoubtReport
     advice: str
-    doubt: Callable[[str], None]
+    reporter: Reporter
 
 
-def line_parser(
-    kind: InputFormat,
-    *,
-    key_separator: str | None,
-    tombstones: bool,
-    encoders: Encoders = NO_SCHEMAS,
-    key: str | None = None,
-    warn: Callable[[str], None] = lambda sentence: None,
-    refuse: Callable[[str], None] = raise_refusal,
-    schema_advice: Mapping[Side, str] = _SCHEMA_OPTIONS,
-    escape: str | None = "add --as-written",
-) -> LineParser:
-    """Return a function that parses one line into a record.
+class JsonParser:
+    """A `Parser`."""
 
-    With `tombstones`, an empty value becomes null. Without `key_separator`, every record gets `key` as its key. These
-    three arguments do not apply to JSON input. `warn` gets a sentence about what the records lose.
+    def __init__(self, reporter: Reporter, encoders: Encoders) -> None:
+        self._reporter = reporter
+        self._has_schemas = any(encoders)
+        self._keys, self._values = (
+            _Writing(encoder, reporter.of_schema(side), reporter.schema_advice[side], reporter)
+            for side, encoder in zip(SIDES, encoders, strict=True)
+        )
 
-    `refuse` gets the reason why a schema would store a wrong value, or why a line would lose its form. If it returns,
-    the record is written like that. `escape` tells the user how to accept such a line, and is None if the user has."""
+    def __call__(self, lines: Lines) -> NewRecords:
+        return (None if self._has_schemas else usual_records(lines)) or each_line(self._parse, lines)
 
-    def doubt(reason: str) -> None:
-        if escape is not None:
-            try:
-                refuse(f"{reason}. If that is meant, {escape}")
-            except ValueError as error:
-                raise InvalidRecord(str(error)) from None
-
-    keys = _Writing(encoders.key, DoubtReport("key", warn, refuse), schema_advice["key"], doubt)
-    values = _Writing(encoders.value, DoubtReport("value", warn, refuse), schema_advice["value"], doubt)
-    if kind is InputFormat.JSON:
-        return partial(_parse_record, keys, values, doubt)
-    separator = None if key_separator is None else unescaped(key_separator).encode("utf-8", "surrogateescape")
-    fixed_key = None if key is None else key.encode("utf-8", "surrogateescape")
-    is_first = True
-
-    def parse(line: bytes) -> InputRecord | None:
-        nonlocal is_first
-        if is_first:
-            is_first = False
-            _check_export(doubt, line)
-        if separator is not None and separator not in line and not line.strip():
+    def _parse(self, number: int, line: bytes) -> NewRecord | None:
+        self._reporter.number = number
+        line = line.removeprefix(codecs.BOM_UTF8)  # concatenated files can have a byte order mark in any line
+        if not line.strip():
             return None
-        is_tombstone = tombstones and not line
-        if separator is None and not line.strip() and not is_tombstone and not _has_text_values(encoders):
-            return None
-        own_key, value = _split(line, separator)
-        if own_key and own_key[0] in b'{"' and _is_cut(own_key):
-            doubt("the key would end inside JSON or quotation marks, at the first separator: choose another separator")
-        key_bytes = _encoded(keys, fixed_key if separator is None else own_key)
-        return InputRecord(key_bytes, None if tombstones and not value else _encoded(values, value))
-
-    return parse
+        try:
+            fields = parse_json(line.decode("utf-8", "surrogateescape"), read_number)
+            if isinstance(fields, list):
+                raise InvalidRecord(ONE_LINE_EACH)
+            if isinstance(fields, dict) and _is_of_kcat(fields):
+                fields = _from_kcat(fields)
+            if not isinstance(fields, dict) or not fields.keys() & {"value", "value_base64"}:
+                raise ValueError('it needs the field "value" or "value_base64"')
+            if not fields.keys() <= _KNOWN_FIELDS:
+                _check_names(fields, self._reporter)
+            headers = _headers(fields.get("headers") or [])
+            key, headers = _side(fields, self._keys, headers)
+            value, headers = _side(fields, self._values, headers)
+            return NewRecord(number, key, value, headers, _integer(fields, "partition"), _time(fields))
+        except json.JSONDecodeError as error:
+            is_first_of_several = line.strip() in (b"[", b"{")
+            raise InvalidRecord(ONE_LINE_EACH if is_first_of_several else json_problem(error)) from None
+        except ValueError as error:
+            # The message does not quote the line, which may be long or secret.
+            raise InvalidRecord(f"it is not a record as `millstream consume --json` prints it: {error}") from None
 
 
 def is_exported(line: bytes) -> bool:
@@ -154,76 +111,6 @@ def is_exported(line: bytes) -> bool:
     if not isinstance(fields, dict) or not fields.keys() >= {"topic", "partition", "offset"}:
         return False
     return _is_of_kcat(fields) or {"timestamp", "headers"} <= fields.keys() <= _KNOWN_FIELDS
-
-
-def _check_export(doubt: Callable[[str], None], line: bytes) -> None:
-    if is_exported(line):
-        doubt("it is an exported record, but would become a value. The format json keeps its key and headers")
-    elif line.replace(b'"', b"") == _CSV_HEADING:
-        doubt("each row of this CSV download would become a value. To keep keys and headers, download JSON lines")
-
-
-def _has_text_values(encoders: Encoders) -> bool:
-    """Whether values can be plain text: they have no schema, or one that accepts strings.
-
-    If so, a blank line is a valid value. Otherwise it is skipped."""
-    return encoders.value is None or encoders.value.is_for_text
-
-
-def _split(line: bytes, separator: bytes | None) -> tuple[bytes | None, bytes]:
-    if separator is None:
-        return None, line
-    key, found, value = line.partition(separator)
-    if not found:
-        raise InvalidRecord(f"it has no key separator {separator.decode(errors='replace')!r}")
-    return key, value
-
-
-def _is_cut(key: bytes) -> bool:
-    """Whether a key that begins with a brace or a quotation mark lacks the closing one."""
-    return (b"}" if key.startswith(b"{") else b'"') not in key[1:]
-
-
-def _encoded(writing: _Writing, data: bytes | None) -> bytes | None:
-    """Encode a key or value with its schema, if it has one. `data` is JSON, or a text without quotation marks."""
-    if writing.encoder is None or data is None:
-        return data
-    try:
-        text = data.decode()
-    except UnicodeDecodeError:
-        raise InvalidRecord("it is not UTF-8 text, which a value with a schema needs") from None
-    try:
-        return writing.encoder.encode_text(text, writing.report).with_prefix()
-    except ValueError as error:
-        raise InvalidRecord(str(error)) from None
-
-
-def _parse_record(keys: _Writing, values: _Writing, doubt: Callable[[str], None], line: bytes) -> InputRecord | None:
-    line = line.removeprefix(codecs.BOM_UTF8)  # concatenated files can have a byte order mark in any line
-    if not line.strip():
-        return None
-    try:
-        fields = parse_json(line.decode("utf-8", "surrogateescape"), read_number)
-        if isinstance(fields, list):
-            raise InvalidRecord(ONE_LINE_EACH)
-        if isinstance(fields, dict) and _is_of_kcat(fields):
-            fields = _from_kcat(fields)
-        if not isinstance(fields, dict) or not fields.keys() & {"value", "value_base64"}:
-            raise ValueError('it needs the field "value" or "value_base64"')
-        if not fields.keys() <= _KNOWN_FIELDS:
-            _check_names(fields, doubt)
-        headers = _headers(fields.get("headers") or [])
-        key, headers = _side(fields, keys, headers)
-        value, headers = _side(fields, values, headers)
-        return InputRecord(key, value, headers, _integer(fields, "partition"), _time(fields))
-    except json.JSONDecodeError as error:
-        from millstream.broker.extensions.schemas.values.encoding import json_problem
-
-        is_first_of_several = line.strip() in (b"[", b"{")
-        raise InvalidRecord(ONE_LINE_EACH if is_first_of_several else json_problem(error)) from None
-    except ValueError as error:
-        # The message does not quote the line, which may be long or secret.
-        raise InvalidRecord(f"it is not a record as `millstream consume --json` prints it: {error}") from None
 
 
 def _is_of_kcat(fields: dict[str, Any]) -> bool:
@@ -266,14 +153,15 @@ def _headers(headers: Any) -> list[Header]:
     return [(each["key"], _bytes(each, "value")) for each in headers]
 
 
-def _check_names(fields: dict[str, Any], doubt: Callable[[str], None]) -> None:
+def _check_names(fields: dict[str, Any], reporter: Reporter) -> None:
     """Refuse unknown fields. A known field with capitals is never meant: "Key" would write a record without a key."""
     unknown = [name for name in fields if name not in _KNOWN_FIELDS]
     for name in unknown:
         if name.lower() in FIELDS:
             raise ValueError(f'"{name}" must be written "{name.lower()}"')
     names = ", ".join([json.dumps(name[:NAME_LENGTH_MAX]) for name in unknown[:UNKNOWN_FIELDS_MAX]])
-    doubt(f"unknown fields would be left out of the record: {names}. The format value stores each line whole")
+    reason = f"unknown fields would be left out of the record: {names}. The format value stores each line whole"
+    reporter.doubt(reporter.number, reason)
 
 
 def _side(fields: dict[str, Any], writing: _Writing, headers: list[Header]) -> tuple[bytes | None, list[Header]]:
@@ -300,7 +188,8 @@ def _side(fields: dict[str, Any], writing: _Writing, headers: list[Header]) -> t
             decoded = f"was decoded with the schema {read_with}"
             if not isinstance(value, str):
                 raise InvalidRecord(f"its {side} {decoded}, and needs a schema again: {writing.advice}")
-            writing.doubt(f"its {side} {decoded}, but would be written as plain text: {writing.advice}")
+            reason = f"its {side} {decoded}, but would be written as plain text: {writing.advice}"
+            writing.reporter.doubt(writing.reporter.number, reason)
         return _bytes(fields, side), headers
     if type(read_with) is not int:
         read_with = None
@@ -351,8 +240,16 @@ def _decode_base64(text: Any, name: str) -> bytes:
     return base64.b64decode(text, validate=True)
 
 
-def timestamp_of(line: bytes) -> int:
-    """The timestamp of a JSON line, without encoding its record. -1 if it has none, or is invalid."""
+def first_too_old(lines: Lines, retention: RetentionCheck) -> tuple[int, str] | None:
+    """`RetentionCheck.refused_among` for JSON lines, without encoding their records."""
+    usual = usual_timestamps(lines.texts)
+    if usual is not None and not any(map(retention.refusal, usual)):
+        return None
+    return retention.refused_among(lines.numbers, list(map(_timestamp_of, lines.texts)))
+
+
+def _timestamp_of(line: bytes) -> int:
+    """-1 if the line has no timestamp, or is invalid."""
     try:
         fields = parse_json(line.removeprefix(codecs.BOM_UTF8).decode("utf-8", "surrogateescape"))
         time_ms = _time(_from_kcat(fields) if _is_of_kcat(fields) else fields) if isinstance(fields, dict) else None

@@ -1,0 +1,86 @@
+"""The fast path of json_import.py: msgspec reads a block whose lines have no schemas and no mistakes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated
+
+import msgspec
+from msgspec import UNSET, UnsetType
+
+from millstream.broker.client.new_records import NewRecords
+from millstream.broker.exact_json import NOT_DECODED, keeps_all_names
+from millstream.broker.extensions.record_files.line_checks import Lines
+from millstream.broker.times import looks_like_seconds
+
+_Number = Annotated[int, msgspec.Meta(ge=-(2**63) + 1, le=2**63 - 1)]
+
+
+class _Header(msgspec.Struct, forbid_unknown_fields=True, gc=False):
+    key: str
+    value: str | UnsetType | None = UNSET
+    value_base64: bytes | UnsetType = UNSET
+
+
+class _Line(msgspec.Struct, forbid_unknown_fields=True, gc=False):
+    """A field that the line lacks is UNSET, which is false."""
+
+    topic: str | UnsetType = UNSET
+    partition: _Number | UnsetType = UNSET
+    partition_count: int | UnsetType = UNSET
+    offset: int | UnsetType = UNSET
+    timestamp: _Number | UnsetType = UNSET
+    key: str | UnsetType | None = UNSET
+    key_base64: bytes | UnsetType = UNSET
+    value: str | UnsetType | None = UNSET
+    value_base64: bytes | UnsetType = UNSET
+    headers: tuple[_Header, ...] | UnsetType = UNSET
+
+
+class _Times(msgspec.Struct, gc=False):
+    timestamp: int = -1
+    ts: int = -1
+
+
+_LINES, _TIMES = msgspec.json.Decoder(_Line), msgspec.json.Decoder(_Times)
+
+
+def usual_records(lines: Lines) -> NewRecords | None:
+    """The records of the lines. None if a line is unusual or wrong."""
+    try:
+        rows = list(map(_LINES.decode, lines.texts))
+        keys = [_bytes(row.key, row.key_base64) for row in rows]
+        values = [_bytes(row.value, row.value_base64) for row in rows]
+        headers = [
+            [(each.key, _bytes(each.value, each.value_base64)) for each in row.headers] if row.headers else ()
+            for row in rows
+        ]
+    except NOT_DECODED:
+        return None
+    if not all(values) and any(row.value is row.value_base64 is UNSET for row in rows):
+        return None
+    if any(row.timestamp and looks_like_seconds(row.timestamp) for row in rows if row.offset is UNSET):
+        return None
+    if not keeps_all_names(b"".join(lines.texts), msgspec.json.encode(rows)):
+        return None
+    partitions = [None if row.partition is UNSET else row.partition for row in rows]
+    timestamps = [None if row.timestamp is UNSET else row.timestamp for row in rows]
+    return NewRecords(lines.numbers, keys, values, headers, partitions, timestamps)
+
+
+def usual_timestamps(lines: Sequence[bytes]) -> list[int] | None:
+    """The lowest number in each field that can be a timestamp, if it is not negative. None if a line is unusual."""
+    try:
+        rows = list(map(_TIMES.decode, lines))
+    except NOT_DECODED:
+        return None
+    own, of_kcat = [row.timestamp for row in rows if row.timestamp >= 0], [row.ts for row in rows if row.ts >= 0]
+    return [min(each) for each in (own, of_kcat) if each]
+
+
+def _bytes(text: str | UnsetType | None, decoded: bytes | UnsetType) -> bytes | None:
+    if decoded is UNSET:
+        return None if text is None or text is UNSET else text.encode()
+    if text is not UNSET:
+        raise ValueError("text and Base64 are both given")
+    return decoded

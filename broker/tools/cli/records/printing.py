@@ -1,0 +1,130 @@
+"""Prints the records that `millstream consume` reads, and ends the command in an orderly way."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
+from typing import TYPE_CHECKING
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.consumer import Batches, Progress
+from millstream.broker.client.errors import Unreachable
+from millstream.broker.extensions.record_files.templates import Block, Printer
+from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
+from millstream.broker.tools.cli.options import needing
+from millstream.broker.tools.cli.output import progress_bar, say
+from millstream.broker.tools.cli.records.console_properties import Properties
+from millstream.broker.tools.cli.records.interrupts import Interrupts, ended_like_ctrl_c
+from millstream.broker.tools.cli.records.output_pipe import OutputPipe
+from millstream.broker.tools.cli.records.subscription import Subscription, Wanted
+from millstream.broker.tools.cli.topics.patterns import chosen_topics, pattern_of
+
+if TYPE_CHECKING:
+    from millstream.broker.client.group_consumer import GroupConsumer
+    from millstream.broker.tools.cli.records.key_search import KeySearch
+
+
+def print_topic(client: Client, wanted: Wanted, properties: Properties, output: Output) -> None:
+    waits = current_tool() is not None and wanted.follow
+    creates_topic = waits and properties.flag("allow.auto.create.topics", default=True)
+    pipe = OutputPipe()
+    if current_tool():
+        pipe.accept_all()  # Kafka's tool commits all that it has printed
+    subscription = Subscription(client, wanted, properties, pipe.may_commit)
+    properties.report_unused()
+    topics = [wanted.topic]
+    if wanted.is_pattern and not waits:
+        topics = chosen_topics(client, None, [pattern_of(wanted.topic)], internal=False)
+    if subscription.member is not None:
+        output.handle_signals()
+    topic, group = topics[0] if len(topics) == 1 else wanted.topic, wanted.group
+    with (
+        needing(client, "READ", topic, ["--consumer", "--topic", topic, *(["--group", group] if group else [])]),
+        _ended_well(client, subscription.member, pipe, follow=wanted.follow),
+        ended_like_ctrl_c() if waits else nullcontext(),
+    ):
+        batches = subscription.batches(creates_topic=creates_topic) if waits else subscription.existing_batches(topics)
+        output.print_all(batches, subscription.progress)
+        if output.has_reached_limit:
+            pipe.accept_all()
+        elif output.count and subscription.member is not None:
+            pipe.wait_for_close()
+    if waits:
+        say(f"Processed a total of {output.count} messages")
+
+
+@contextmanager
+def _ended_well(client: Client, member: GroupConsumer | None, pipe: OutputPipe, *, follow: bool) -> Iterator[None]:
+    """Close the member of a group at the end, also after Ctrl-C or when the output pipe is closed."""
+    try:
+        yield
+    except BrokenPipeError:
+        pipe.wait_for_close()
+        # The reader of our output has closed the pipe, as `head` does. Without this, Python reports another error when
+        # it flushes stdout at exit.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+    except Unreachable:
+        member = None  # skip the commit: it would only time out as well
+        raise
+    except KeyboardInterrupt:
+        # The response to the interrupted request may still arrive. A new connection keeps it from being taken for the
+        # response to the commit.
+        client.disconnect()
+        if not follow:  # with --follow, Ctrl-C is the normal way to stop
+            raise
+    finally:
+        if member is not None:
+            member.close()
+
+
+class Output:
+    """Prints up to `limit` records, all or those of a `search`, and stops if none arrives for `timeout_ms`."""
+
+    def __init__(self, printer: Printer, limit: int | None, timeout_ms: int | None, search: KeySearch | None) -> None:
+        self._search = search
+        self._printer = printer
+        self._limit = limit
+        self._timeout_ms = timeout_ms
+        self._interrupts = Interrupts()
+        self.count = 0
+
+    @property
+    def has_reached_limit(self) -> bool:
+        return self.count == self._limit
+
+    def handle_signals(self) -> None:
+        """For a group: SIGTERM, which service managers send, also commits what was printed."""
+        self._interrupts.install(signal.SIGINT, signal.SIGTERM)
+
+    def print_all(self, batches: Batches, progress: Progress) -> None:
+        out, limit = sys.stdout.buffer, self._limit
+        if limit == 0:
+            return
+        if self._timeout_ms is not None and self._timeout_ms >= 0:
+            progress.idle_s_max = self._timeout_ms / 1000
+        # No progress bar if the records are printed to the terminal, or if there is no end.
+        total = None if sys.stdout.isatty() else progress.remaining()
+        with progress_bar("Consuming", total=total) if total else nullcontext(_no_progress) as advance:
+            for (topic, partition), records in batches:
+                advance(len(records))
+                found = records if self._search is None else self._search.select(topic, records)
+                if not found:
+                    continue
+                taken = found if limit is None else found[: limit - self.count]
+                lines = self._printer(Block(topic, partition, taken))
+                with self._interrupts.deferred():
+                    out.write(lines)
+                    out.flush()
+                    progress.positions[topic, partition] = taken.offsets[-1] + 1
+                    self.count += len(taken)
+                if self.count == limit:
+                    break
+        if self._search is not None and not self.count:
+            self._search.explain_empty_result()
+
+
+def _no_progress(size: int) -> None:
+    """Used when no progress bar is shown."""

@@ -1,0 +1,103 @@
+"""The fast paths for lines of JSON give the same results as the general ones."""
+
+import base64
+import json
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from support.record_lines import block_of
+
+from millstream.broker.exact_json import read_exactly, rewrite_exactly, write_exactly
+from millstream.broker.extensions.record_files.json_export import json_lines, plain_field
+from millstream.broker.extensions.record_files.json_import import JsonParser
+from millstream.broker.extensions.record_files.json_usual import usual_records
+from millstream.broker.extensions.record_files.line_checks import InvalidLine
+from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS, Reporter
+from millstream.broker.extensions.record_files.templates import Block, no_schema
+from millstream.protocol.records import Record, RecordColumns
+
+TEXTS = st.text('a:"\\%é\n\x7f\u2028😀', max_size=4)
+DATA = st.none() | st.binary(max_size=4) | TEXTS.map(str.encode)
+RECORDS = st.builds(
+    Record, st.integers(0, 2**40), st.integers(-1, 2**62), DATA, DATA, st.lists(st.tuples(TEXTS, DATA), max_size=2)
+)
+STRINGS = st.builds(json.dumps, TEXTS, ensure_ascii=st.booleans()) | st.sampled_from(['"\\u003a"', '"\\ud800"', "null"])
+BASE64 = st.binary(max_size=4).map(lambda data: f'"{base64.b64encode(data).decode()}"') | STRINGS
+NUMBERS = st.sampled_from(["0", "3", "-1", "3.0", "1700000000", "1700000000000", str(2**63), "true", "null"])
+
+
+def objects(**fields):
+    """Any of these members, also twice."""
+    members = st.one_of([values.map(f'"{name}": '.__add__) for name, values in fields.items()])
+    return st.lists(members, max_size=4).map(lambda some: "{" + ", ".join(some) + "}")
+
+
+HEADERS = st.lists(objects(key=STRINGS, value=STRINGS, value_base64=BASE64), max_size=2).map(", ".join)
+LINES = objects(
+    key=STRINGS,
+    key_base64=BASE64,
+    value=STRINGS,
+    value_base64=BASE64,
+    headers=HEADERS.map("[{}]".format),
+    partition=NUMBERS,
+    timestamp=NUMBERS,
+    offset=NUMBERS,
+)
+
+
+def rows_of(records):
+    return [row._replace(headers=list(row.headers)) for row in records.rows()]
+
+
+def general_rows(lines):
+    """A blank line has no record, and keeps the block from the fast path."""
+    return rows_of(JsonParser(Reporter(), NO_SCHEMAS)(block_of(*lines, b"")))
+
+
+@given(st.lists(LINES | LINES.map(lambda line: '{"value": "v", ' + line[1:]), min_size=1, max_size=2))
+def test_fast_path_declines_a_block_or_gives_the_same_records(texts):
+    lines = [each.encode() for each in texts]
+
+    records = usual_records(block_of(*lines))
+
+    assert records is None or rows_of(records) == general_rows(lines)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        b'{"value": "a", "value": "b"}',
+        b'{"value": "\\u003a", "key": "a", "key": "b"}',
+        b'{"value": "a", "headers": [{"key": "a", "key": "b"}]}',
+    ],
+)
+def test_name_that_is_given_twice_is_refused(line):
+    with pytest.raises(InvalidLine, match="twice") as refusal:
+        JsonParser(Reporter(), NO_SCHEMAS)(block_of(b'{"value": "a:b"}', line))
+
+    assert refusal.value.number == 2
+
+
+@given(st.lists(RECORDS, min_size=1, max_size=3))
+def test_export_is_that_of_pythons_json_and_takes_the_fast_path_back(records):
+    lines = json_lines(Block("t", 2, RecordColumns.of(records)), no_schema, partition_count=3).split(b"\n")[:-1]
+
+    for line, record in zip(lines, records, strict=True):
+        place = {"topic": "t", "partition": 2, "partition_count": 3, "offset": record.offset}
+        contents = plain_field("key", record.key) | plain_field("value", record.value)
+        headers = [{"key": name, **plain_field("value", value)} for name, value in record.headers]
+        fields = {**place, "timestamp": record.timestamp, **contents, "headers": headers}
+        assert line == json.dumps(fields, ensure_ascii=False).encode()
+    assert [row[1:] for row in rows_of(usual_records(block_of(*lines)))] == [
+        (each.key, each.value, each.headers, 2, each.timestamp) for each in records
+    ]
+
+
+SCALARS = STRINGS | st.sampled_from(["1.50", "1E5", "1e999", "-0", "-0.0", "0.1", "9" * 30, "NaN", "true"])
+VALUES = st.recursive(SCALARS, lambda inner: objects(a=inner, b=inner) | inner.map("[ {} ,1]".format), max_leaves=6)
+
+
+@given(VALUES)
+def test_json_is_rewritten_with_all_digits(text):
+    assert rewrite_exactly(text) == write_exactly(read_exactly(text)).encode()
