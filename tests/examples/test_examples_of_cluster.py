@@ -27,6 +27,9 @@ def test_every_method_of_cluster_has_an_example_that_runs() -> None:
     docstrings = {method: " ".join(str(getattr(millstream.Cluster, method).__doc__).split()) for method in examples}
     assert not [code for method, code in examples.items() if f"`{code}`" not in docstrings[method]]
 
+    with millstream.Cluster(secure=True) as cluster:
+        assert eval(examples.pop("client_settings_of"), {"cluster": cluster}) == cluster.client_settings
+
     last = examples.pop("close")
     with millstream.Cluster(nodes=3) as cluster:
         cluster.create_topic("payments")

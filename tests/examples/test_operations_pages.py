@@ -195,7 +195,7 @@ def test_lag_of_a_group_whose_member_keeps_leaving_is_explained(tmp_path):
     settings = {"group.initial.rebalance.delay.ms": "0"}
     with BrokerProcess(tmp_path, settings) as node, Page("group-lag.md", tmp_path, node.bootstrap) as page:
         page.shell("seq 2 | millstream produce orders").check_returncode()
-        for is_last in (False, True):
+        for is_last in (False, False, True):
             with closing(
                 consumer(node.bootstrap, group_id="billing", client_id="billing", enable_auto_commit=False)
             ) as member:

@@ -94,7 +94,7 @@ class Cluster(ClusterClient):
         self._found_data: list[str] | None = None
 
     def client_settings_of(self, user: str) -> dict[str, str]:
-        """Like `client_settings`, for a user of the set-up file: `Producer(cluster.client_settings_of("billing"))`."""
+        """Like `client_settings`, for a user, such as one of the set-up file: `cluster.client_settings_of("admin")`."""
         if not self._login:
             raise ClusterError("the cluster has no logins: start it with secure=True, --millstream-secure or --secure")
         path = self.directory / USERS_DIRECTORY / f"{user_file_name(user)}.json"
