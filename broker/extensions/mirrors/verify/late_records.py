@@ -46,6 +46,10 @@ OVERWRITES = (
     "the topic is compacted and has newer records here, whose values the late records could overwrite. To append them "
     "anyway, add --accept-loss"
 )
+EXPIRED = (
+    "late records are older than retention.ms here, so they would be deleted within minutes. First run `millstream "
+    "configs alter topic {} --set retention.ms=-1`, or add --accept-loss"
+)
 _TABLE = re.compile(re.escape(TABLE_TOPIC).replace(r"\{\}", ".+"))
 
 
@@ -116,8 +120,9 @@ class LateRecords:
                 continue
             retention = RetentionCheck(self._own, tail.target[0])
             for records, position in self._read(tail):
-                warnings = filter(None, (retention.warning(each.timestamp) for each in records))
-                outcome.messages += [f"Warning: {warning}." for warning in warnings]
+                if not accept_loss and any(retention.refusal(each.timestamp) for each in records):
+                    outcome.refusals.append(f"{tail.source}: {EXPIRED.format(tail.target[0])}")
+                    break
                 written, refusal = self._append(producer, tail, records, position)
                 outcome.appended += written
                 if refusal:

@@ -52,10 +52,8 @@ def test_mirror_warns_of_records_that_the_retention_of_the_copy_deletes(east, we
     mirror.create(*options)
     mirror.wait_until_synced()
     results += [mirror.run("promote", "--dry-run"), mirror.run("failover")]
-    write(east, topic, b"late", 1, age_days)
-    results.append(mirror.run("copy-late"))
 
-    assert [(code, WARNING in said) for code, said in results] == [(0, warns)] * 4, results
+    assert [(code, WARNING in said) for code, said in results] == [(0, warns)] * 3, results
     delete_mirrors(west)
 
 

@@ -3,7 +3,7 @@
 import pytest
 from support.mirrors import NAME
 from support.mirrors.on_threads import TopicMirror, back_up, restore
-from support.thread_node import ThreadNode
+from support.thread_node import NOW_MS, ThreadNode
 from support.waiting import wait_until
 
 from millstream.broker.client.errors import ClientError
@@ -126,6 +126,19 @@ def test_late_record_overwrites_a_newer_value_only_on_request(there, here, mirro
     outcome = mirror.change("copy-late")
 
     assert (outcome.appended, "--accept-loss" in str(outcome.refusals)) == (appended, not appended)
+    assert mirror.send(ChangeTopics(NAME, "copy-late", accept_loss=True)).appended == 1 - appended
+
+
+@pytest.mark.parametrize(("age_days", "appended"), [(8, 0), (6, 1)])
+def test_late_record_that_retention_deletes_is_appended_only_on_request(there, mirror, topic, age_days, appended):
+    there.create(topic, "a")
+    mirror.follow()
+    mirror.stop("failover", topic)
+    there.write(topic, "b", timestamp=NOW_MS - age_days * 86_400_000)
+
+    outcome = mirror.change("copy-late")
+
+    assert (outcome.appended, "retention.ms=-1" in str(outcome.refusals)) == (appended, not appended)
     assert mirror.send(ChangeTopics(NAME, "copy-late", accept_loss=True)).appended == 1 - appended
 
 
