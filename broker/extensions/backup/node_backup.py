@@ -50,6 +50,7 @@ from millstream.broker.platform.data_directory import (
     LOCK_FILE,
     PROBE_FILE,
     create_private,
+    hide_from_others,
 )
 from millstream.broker.platform.disk_reserve import RESERVE_FILE
 from millstream.checksum import crc32c
@@ -375,6 +376,7 @@ def copy_files(
         disk.write_new(f"{data}/{target}", [])
         shutil.copyfile(f"{backup}/{name}", f"{data}/{target}")
         shutil.copystat(f"{backup}/{name}", f"{data}/{target}")
+        hide_from_others(f"{data}/{target}")
         on_copied(files[name][0])
     sync_files(disk, data, renamed.values())
 

@@ -66,7 +66,7 @@ def test_backup_and_restore_are_private_in_directories_that_exist(node, tmp_path
 
     open_to_all(backup)
     restore_backup(str(backup), str(restored))
-    assert not [name for name in readable(restored) if name.startswith(("partition", "0"))]
+    assert readable(restored) == []
 
 
 def test_upload_closes_the_objects_of_its_topic_in_a_folder(tmp_path):
