@@ -120,7 +120,7 @@ async def _change_topic(
     topic = pages.topic_image(name, visitor)
     match what:
         case "partitions":
-            await add_partitions(visitor, topic, form)
+            await add_partitions(visitor, topic, form, pages.logs)
             warn_of_change(name, StateChange.ADD_PARTITIONS, warn)
             return address("topics", name) + "#partitions"
         case "settings":

@@ -87,7 +87,7 @@ _MESSAGES = (
 
 FORMS = {
     "topics": FormRules(None, ("name", "partitions", "replicas", "retention", "settings")),
-    "topics/*/partitions": FormRules(ALTER_TOPIC, ("partitions",), api=ApiKey.CREATE_PARTITIONS),
+    "topics/*/partitions": FormRules(ALTER_TOPIC, ("partitions", "confirm"), api=ApiKey.CREATE_PARTITIONS),
     "topics/*/settings": FormRules(ALTER_TOPIC_SETTINGS, ("name", "value"), api=ApiKey.INCREMENTAL_ALTER_CONFIGS),
     "topics/*/messages": FormRules(
         WRITE_TOPIC,

@@ -66,7 +66,7 @@ TOPICS = [
     Route("GET /topics/$topic/events", READ),
     Route("GET /topics/$topic/deletion?before=end", [TOPIC.DESCRIBE, TOPIC.DELETE]),
     action("/topics", [CREATE], {"name": "$new"}),
-    action("/topics/$topic/partitions", [TOPIC.DESCRIBE, TOPIC.ALTER], {"partitions": 2}),
+    action("/topics/$topic/partitions", [TOPIC.DESCRIBE, TOPIC.ALTER], {"partitions": 2, "confirm": "$topic"}),
     action("/topics/$topic/settings", [TOPIC.DESCRIBE, TOPIC.ALTER_CONFIGS], {"name": "segment.ms", "value": 10**9}),
     action("/topics/$topic/messages", WRITE, {"value": "x"}),
     action("/topics/$topic/lines", WRITE, {"lines": "x"}),

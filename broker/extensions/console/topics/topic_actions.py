@@ -121,7 +121,7 @@ def state_loss(topic: str) -> list[str]:
     return [f"This loses {STATE_OF[topic]}, which the cluster stores in {topic}."] if topic in STATE_OF else []
 
 
-async def add_partitions(visitor: Visitor, topic: TopicImage, form: Form) -> None:
+async def add_partitions(visitor: Visitor, topic: TopicImage, form: Form, logs: LogReader) -> None:
     count = whole_number(form, "partitions", INT32_MAX) or 0
     topics = [CreatePartitionsTopic(name=topic.name, count=count, assignments=None)]
 
@@ -129,10 +129,24 @@ async def add_partitions(visitor: Visitor, topic: TopicImage, form: Form) -> Non
         request = CreatePartitionsRequest(topics=topics, timeout_ms=TIMEOUT_MS, validate_only=validate_only)
         check((await visitor.call(request)).results[0])
 
+    await send(validate_only=True)
     if is_from_page(form):
-        await send(validate_only=True)
         confirm(form, _partitions_effect(visitor, topic, count))
+    elif form.get("confirm") != topic.name and await _is_filled_and_compacted(visitor, topic, logs):
+        raise HttpError(
+            HTTPStatus.BAD_REQUEST,
+            "nothing has changed, because keys would move to other partitions. If compaction is on, it then keeps "
+            f"their old values for ever. To accept that, add confirm={topic.name}",
+        )
     await send(validate_only=False)
+
+
+async def _is_filled_and_compacted(visitor: Visitor, topic: TopicImage, logs: LogReader) -> bool:
+    """True if that is unknown."""
+    if (retention := topic_retention(visitor, topic.name)) is not None and not retention.is_compacted:
+        return False
+    found = (await logs.read([topic])).found
+    return len(found) < len(topic.partitions) or any(log.start_offset < log.end_offset for log in found.values())
 
 
 def _partitions_effect(visitor: Visitor, topic: TopicImage, count: int) -> Effect:

@@ -143,6 +143,20 @@ def test_group_forgets_only_the_chosen_topic(node, console, orders):
     assert committed_offsets(node.client, orders) == {(orders, 0): 1}
 
 
+@pytest.mark.parametrize(
+    ("policy", "letters", "asks"), [("compact", "a", True), ("compact", "", False), ("delete", "a", False)]
+)
+def test_program_moves_keys_of_a_compacted_topic_only_on_request(node, console, topic, policy, letters, asks):
+    node.create(topic, letters, configs={"cleanup.policy": policy})
+    path = f"/topics/{topic}/partitions"
+
+    if asks:
+        assert f"add confirm={topic}" in console.refusal(path, {"partitions": 2})[1]
+    console.change(path, partitions=2, **({"confirm": topic} if asks else {}))
+
+    assert len(node.client.topics([topic])[0].partitions) == 2
+
+
 def test_change_that_the_broker_refuses_is_not_reported_as_done(node, console, orders):
     set_start_offsets(node.client, f"{orders}-jobs", {(orders, 0): 1})
 
