@@ -165,11 +165,12 @@ def _compare_partitions(client: Client, number: int, exported: dict[str, Any], t
         # A topic that is missing, or that the user may not describe, has no partitions in the response.
         before = len(client.retry(lambda: client.metadata([source])).topics[0].partitions)
     if before and before != (count := len(client.partitions(target))):
+        more = f"first run `millstream topics alter {target} --partitions {before}`"
         raise InvalidLine(
             number,
             f"the lines are of {counted(before, 'partition')}, and {target} has {count}, so producers would "
             "write the keys to other partitions. To place them again, add --partitioner java or --partitioner "
-            "librdkafka. To keep the partition numbers, add --as-written",
+            f"librdkafka. To keep the partition numbers, {more if count < before else 'add --as-written'}",
         )
 
 

@@ -163,6 +163,17 @@ def test_record_is_written_when_its_partition_is_no_guess(node, command, topic, 
     assert counts(node, topic) == [(each == OF_LIBRDKAFKA) + (each == partition) for each in range(3)]
 
 
+def test_refusal_of_a_copy_into_fewer_partitions_names_a_command_that_helps(node, command, topic):
+    node.create(topic, partitions=3)
+    command("produce T -K: -p 2", "a:1\n")
+    export, copy = command("consume T --json").out, f"produce {topic}-copy --format json"
+
+    command(command(copy, export, code=1).err.split("`")[1].removeprefix("millstream "))
+    command(copy, export)
+
+    assert counts(node, f"{topic}-copy") == [0, 0, 1]
+
+
 @pytest.mark.parametrize(
     ("partitions", "options", "found"),
     [(3, "", [0, 0, 0]), (3, "--partitioner java", [0, 0, 1]), (3, "--as-written", [1, 0, 0]), (1, "", [1])],
