@@ -88,6 +88,8 @@ class Answer:
     probes_at_offset: int | None = None
     # The answer to `DiskReport.asks_to_stop`.
     may_stop: bool = False
+    # The partitions that the handover moves as planned. None stands for all.
+    to_drain: frozenset[tuple[bytes, int]] | None = frozenset()
 
 
 class NodeStatus:
@@ -213,6 +215,10 @@ class NodeStatus:
     @property
     def must_hand_over(self) -> bool:
         return self._answer.wants_handover and self.is_provisional
+
+    @property
+    def to_drain(self) -> frozenset[tuple[bytes, int]] | None:
+        return None if self.is_stopping else self._answer.to_drain
 
     @property
     def may_stop(self) -> bool:

@@ -10,7 +10,6 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import tee
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.alive_brokers import ANSWER_BEFORE_STOP_MAX_S, Probe
@@ -28,11 +27,18 @@ from millstream.broker.controller.broker_registry import (
     lost_directory,
     registered,
 )
-from millstream.broker.controller.elect_leaders import all_partitions, decide_elections, unpreferred_leaders
-from millstream.broker.controller.handovers import Handovers, removed_leaders, replaced_leaders
+from millstream.broker.controller.elect_leaders import all_partitions, decide_elections
+from millstream.broker.controller.handovers import (
+    NO_MOVE,
+    Handovers,
+    removed_leader,
+    replaced_leaders,
+    unpreferred_leader,
+)
 from millstream.broker.controller.isr_changes import decide_isr_changes
 from millstream.broker.controller.leadership import (
     MayBeUnclean,
+    MayReplace,
     not_handed_over,
     unclean_elections_allowed,
 )
@@ -100,7 +106,6 @@ class BrokerManager:
         self._config = config
         self._clock = clock
         self._loop = loop
-        self._slices = slices
         self._ticker = ticker
         self._watch = watch
         self._node_id = node_id
@@ -110,8 +115,8 @@ class BrokerManager:
             session_timeout_ms=config().broker_session_timeout_ms,
             heartbeat_interval_ms=config().broker_heartbeat_interval_ms,
         )
-        self._handovers = Handovers(self.health, config().replica_lag_time_max_ms)
-        self._remedies = Remedies(self._changes, self.health, self._handovers, config)
+        self.handovers = Handovers(self.health, proposals, slices, config().replica_lag_time_max_ms)
+        self._remedies = Remedies(self._changes, self.health, self.handovers, config)
         self._failures = BrokerFailures(
             self._changes,
             watch,
@@ -210,7 +215,7 @@ class BrokerManager:
         # heartbeat reported as lost.
         if is_first and self.health.is_alive(node_id):
             self._failures.first_heartbeat_received(node_id)
-        self._handovers.health_changed()
+        self.handovers.health_changed()
         self._remedies.heartbeat_received(node_id, heartbeat.replica_reports)
         if committed is not None:
             await shared(committed)
@@ -237,7 +242,7 @@ class BrokerManager:
         records, response = decide_isr_changes(image, request, self._remedies.failed_replicas())
         # A change that completes a reassignment may replace the leader.
         leaders = replaced_leaders(image, records)
-        async with self._handovers.of(leaders, ISR_CHANGE_WAIT_MS_MAX) as may_replace:
+        async with self.handovers.of(leaders, ISR_CHANGE_WAIT_MS_MAX) as may_replace:
             if leaders:
                 registered(self._proposals.image, request.broker_id, request.broker_epoch)
                 failed = self._remedies.failed_replicas()
@@ -249,7 +254,7 @@ class BrokerManager:
         """Raises KafkaError BROKER_ID_NOT_REGISTERED, or REQUEST_TIMED_OUT if it runs and does not hand over."""
         image = self._proposals.image
         leaders = replaced_leaders(image, decide_unregistration(image, node_id))
-        async with self._handovers.of(leaders) as may_replace:
+        async with self.handovers.of(leaders) as may_replace:
             await self._failures.ask_brokers(but=node_id)
             image = self._proposals.image
             successors = self.health.successors(Occasion.GONE, image, node_id)
@@ -264,11 +269,13 @@ class BrokerManager:
         self, reassignments: Iterable[Reassignment], *, may_change_factor: bool
     ) -> list[KafkaError | None]:
         """Start or cancel reassignments. Returns one outcome for each, in order."""
-        checked, asked = tee(reassignments)
-        leaders = await self._slices.run(removed_leaders(self._proposals.image, checked))
-        async with self._handovers.of(leaders) as may_replace:
+
+        async def commit(some: Sequence[Reassignment], may_replace: MayReplace) -> list[KafkaError | None]:
             decide = partial(decide_reassignments, may_change_factor=may_change_factor, may_replace=may_replace)
-            return await self._proposals.commit_each(asked, decide)
+            return await self._proposals.commit_each(some, decide)
+
+        move_of = partial(removed_leader, self._proposals.image)
+        return await self.handovers.for_each_leader(reassignments, move_of, commit)
 
     async def elect_leaders(
         self, partitions: Iterable[TopicPartition] | None, *, unclean: bool
@@ -278,23 +285,25 @@ class BrokerManager:
         If `partitions` is None, elects leaders of all partitions, and leaves out those that needed no election."""
 
         def decide(
-            image: MetadataImage, some: Sequence[TopicPartition]
+            may_replace: MayReplace, image: MetadataImage, some: Sequence[TopicPartition]
         ) -> tuple[list[MetadataRecord], list[tuple[TopicPartition, KafkaError | None]]]:
             records, outcomes = decide_elections(
                 image, some, unclean=unclean, reports=self._replicas.by_node, may_replace=may_replace
             )
             self._changes.note_unclean_elections(image, records)
-            results = zip(some, outcomes, strict=True)
-            if partitions is not None:
-                return records, list(results)
-            return records, [r for r in results if r[1] is None or r[1].code is not ErrorCode.ELECTION_NOT_NEEDED]
+            return records, list(zip(some, outcomes, strict=True))
 
         asked = list(all_partitions(self._proposals.image) if partitions is None else _once(partitions))
         if unclean:
             await self._until_reported(asked)
-        leaders = () if unclean else unpreferred_leaders(self._proposals.image, asked)
-        async with self._handovers.of(leaders) as may_replace:
-            return await self._proposals.commit_each(asked, decide)
+        results = await self.handovers.for_each_leader(
+            asked,
+            (lambda place: NO_MOVE) if unclean else partial(unpreferred_leader, self._proposals.image),
+            lambda some, may_replace: self._proposals.commit_each(some, partial(decide, may_replace)),
+        )
+        if partitions is not None:
+            return results
+        return [each for each in results if each[1] is None or each[1].code is not ErrorCode.ELECTION_NOT_NEEDED]
 
     def unreadable_partitions(self) -> Iterator[TopicIdPartition]:
         """On the active controller: partitions without a leader that no active broker could open."""
@@ -308,7 +317,7 @@ class BrokerManager:
         self._replicas.clear()
         self._remedies.cancel()
         self._failures.end()
-        self._handovers.health_changed()
+        self.handovers.health_changed()
         if is_active:
             self._failures.begin()
             self._schedule_balancing()
@@ -317,7 +326,7 @@ class BrokerManager:
         self.health.tick(self._ticker.period_ms, {self._node_id, *self._watch.take_responsive()})
         if self._is_active:
             self._failures.check()
-            self._handovers.health_changed()
+            self.handovers.health_changed()
 
     # --- what brokers report ---------------------------------------------------------------------------------------
 

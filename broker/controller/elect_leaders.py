@@ -67,16 +67,6 @@ def all_partitions(image: MetadataImage) -> Iterator[TopicPartition]:
     return ((topic.name, p.partition) for topic in image.topics_by_id.values() for p in topic.partitions)
 
 
-def unpreferred_leaders(image: MetadataImage, partitions: Sequence[TopicPartition]) -> set[int]:
-    """The brokers that lose a leadership if the preferred leaders of these partitions are elected."""
-    topics = image.topics_by_name
-    found = (
-        topics[name].partitions[i] for name, i in partitions if name in topics and 0 <= i < len(topics[name].partitions)
-    )
-    moved = (each for each in found if each.leader not in (NO_LEADER, each.replicas[0]))
-    return {each.leader for each in moved if may_lead(image, each, each.replicas[0])}
-
-
 def _decide_preferred(
     image: MetadataImage, topic_id: bytes, partition: PartitionImage, may_replace: MayReplace
 ) -> PartitionChangeRecord:

@@ -48,6 +48,7 @@ from millstream.broker.controller.leadership import (
 from millstream.broker.controller.lost_replicas import decide_ahead_of_leader
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import BrokerChangeRecord, MetadataRecord, ReplicaReports
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import KafkaError
 
 logger = logging.getLogger(__name__)
@@ -65,7 +66,8 @@ class _Remedy:
     blamed: int | None = None
     # How long the replaced leaders may take for their handover.
     wait_ms_max: float = math.inf
-    # Whether they are replaced after that time even without one. That is right only if they hold up their partitions.
+    # Whether they are replaced without a drain, and after that time even without a handover. That is right only if they
+    # hold up their partitions.
     is_urgent: bool = True
 
 
@@ -118,7 +120,9 @@ class Remedies:
         return FailedReplicas(image, self._config(), health.unwritable(), health.successors(Occasion.GONE, image))
 
     def balance(self) -> None:
-        self._consider("preferred leaders", self._for_balance)
+        """Each leader is a subject, so that its producers wait for no other handover."""
+        for leader in replaced_leaders(self._changes.image, decide_preferred_leaders(self._changes.image)):
+            self._consider(f"balance of broker {leader}", partial(self._for_balance, leader))
 
     def _consider(self, subject: str, decide: Callable[[], _Remedy], *findings: object) -> None:
         image = self._changes.image
@@ -126,18 +130,21 @@ class Remedies:
         if subject in self._running or self._fruitless.get(subject) == inputs or not self._changes.has_majority:
             return
         if (remedy := decide()).records:
-            leaders = replaced_leaders(image, remedy.records)
+            replaced = replaced_leaders(image, remedy.records)
+            leaders = {leader: set() if remedy.is_urgent else moving for leader, moving in replaced.items()}
             task = start_task(self._apply(subject, decide, leaders, remedy.wait_ms_max), TaskKind.ROUTINE, name=subject)
             self._running[subject] = task
             task.add_done_callback(lambda _: self._running.pop(subject))
         else:
             self._fruitless[subject] = inputs
 
-    async def _apply(self, subject: str, decide: Callable[[], _Remedy], leaders: set[int], wait_ms_max: float) -> None:
+    async def _apply(
+        self, subject: str, decide: Callable[[], _Remedy], leaders: dict[int, set[TopicIdPartition]], wait_ms_max: float
+    ) -> None:
         async with self._handovers.of(leaders, wait_ms_max) as may_replace:
             remedy = decide()
             replaced = replaced_leaders(self._changes.image, remedy.records)
-            is_allowed = replaced <= leaders if remedy.is_urgent else all(map(may_replace, replaced))
+            is_allowed = replaced.keys() <= leaders.keys() if remedy.is_urgent else all(map(may_replace, replaced))
             if not remedy.records or not is_allowed:
                 return
             logger.log(remedy.level, "%s", remedy.message)
@@ -226,12 +233,13 @@ class Remedies:
         active = BrokerChangeRecord(node_id, image.brokers[node_id].broker_epoch, in_controlled_shutdown=False)
         return _Remedy([active, *back], f"broker {node_id} is no longer demoted: {reason}")
 
-    def _for_balance(self) -> _Remedy:
+    def _for_balance(self, leader: int) -> _Remedy:
         image, unwritable = self._changes.image, self._health.unwritable()
         moves = [
             each
             for each in decide_preferred_leaders(image, self._health.successors(Occasion.NOT_PREFERRED, image))
             if each.leader is not None and not unwritable.has(each.leader, each.topic_id, each.partition)
+            if image.topics_by_id[each.topic_id].partitions[each.partition].leader == leader
         ]
-        message = f"moving the leadership of {len(moves)} partitions back to their preferred leaders"
+        message = f"moving the leadership of {len(moves)} partitions from broker {leader} to their preferred leaders"
         return _Remedy(moves, message, logging.INFO, is_urgent=False)

@@ -8,6 +8,7 @@ is below the high watermark. The "group commit" is the sync of the journal.
 | `partition.py`, `leader.py`, `follower.py` | one replica, and its two roles |
 | `table.py`, `replica_logs.py` | create and delete replicas and their logs, as the metadata says |
 | `write_scheduler.py`, `record_writer.py` | write the appends of an event-loop iteration, and wait for the disk |
+| `drain.py`, `large_batches.py` | batches that wait before their append: in a handover, or because they are slow |
 | `first_batches.py`, `sequence_gaps.py` | the error for a batch that has overtaken an earlier one of its producer |
 | `isr.py`, `min_isr.py` | which replicas are in sync, and the refusal if they are too few |
 | `offset_waiters.py`, `waiting_readers.py` | requests that wait for an offset, or for new records |
@@ -15,6 +16,7 @@ is below the high watermark. The "group commit" is the sync of the journal.
 """
 
 from millstream.broker.partition.bulk_records import BulkRecords
+from millstream.broker.partition.drain import Drain
 from millstream.broker.partition.follower import FollowerRole
 from millstream.broker.partition.high_watermark_file import HIGH_WATERMARKS, HighWatermarkCheckpoint, high_watermarks_of
 from millstream.broker.partition.isolation import IsolationLevel
@@ -41,6 +43,7 @@ __all__ = [
     "HIGH_WATERMARKS",
     "BulkRecords",
     "Doubt",
+    "Drain",
     "FollowerProgress",
     "FollowerRole",
     "HighWatermarkCheckpoint",

@@ -5,8 +5,10 @@ This module is compiled if possible, with the types in offset_waiters.pxd.
 
 from __future__ import annotations
 
+from bisect import insort
 from collections import deque
 from collections.abc import Callable
+from operator import itemgetter
 
 from millstream.protocol.errors import NO_ERROR, ErrorCode
 
@@ -36,10 +38,10 @@ class OffsetWaiters:
             return
         queue = self._queue
         if queue and queue[-1][0] > end_offset:
-            # A retried batch waits for an earlier offset than the requests before it. It waits together with the last
-            # of them, which keeps the queue in order. That offset covers the earlier one, too.
-            end_offset = queue[-1][0]
-        queue.append((end_offset, waiter, deadline_ms))
+            # A retried batch, or one with acks=1 that has first waited for the disk. Later records may never commit.
+            insort(queue, (end_offset, waiter, deadline_ms), key=itemgetter(0))
+        else:
+            queue.append((end_offset, waiter, deadline_ms))
 
     def advance(self, end_offset: int) -> bool:
         """Set `progress` to `end_offset` (exclusive) and resume the waiters up to it. Returns False if it did not

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -181,9 +182,11 @@ class DeadLetterQueues:
         if partition is None:
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node does not lead the partition any more")
         loop = asyncio.get_running_loop()
-        try:
-            end_offset = partition.append(batch, now_ms=self._clock.now_ms()).last_offset + 1
-        except BatchTooLarge:
+        end_offset = None
+        if not partition.holds(ACKS_ALL):
+            with suppress(BatchTooLarge):
+                end_offset = partition.append(batch, now_ms=self._clock.now_ms()).last_offset + 1
+        if end_offset is None:
             appended = loop.create_future()
             self._large_batches.append(
                 partition,

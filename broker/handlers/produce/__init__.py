@@ -8,8 +8,8 @@ Kafka 4 serves only v3–v13, but advertises v0 too, because librdkafka before 2
 (KAFKA-18659). Millstream also serves v0–v2.
 
 Records are appended synchronously, in the order in which the connection received them. `pending.py` describes
-what the request then waits for. If a batch takes long to validate, `LargeBatches` appends it later. The next request of
-the connection waits until then.
+what the request then waits for. If a batch takes long to validate, or its partition is being handed over,
+`LargeBatches` appends or refuses it later. The next request of the connection waits until then.
 
 Unlike Kafka:
 - with auto.create.topics.enable, a request up to v12 creates a missing topic, if its user may. In Kafka, only Metadata

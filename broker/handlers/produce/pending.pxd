@@ -15,5 +15,5 @@ cdef class PendingProduce:
     cpdef complete(self)
     cdef wait_for(self, place, partition, end_offset)
     cpdef end_appends(self)
-    cdef _isr_state_ended(self, place, state)
+    cdef _isr_state_ended(self, place, state, end_offset)
     cdef _wait_ended(self)

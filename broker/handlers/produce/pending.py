@@ -63,8 +63,8 @@ class PendingProduce:
         self.acks = acks
         self.timeout_ms = timeout_ms
         self.has_transactional_id = has_transactional_id
-        # The places and ISR states of the batches that will wait for the disk, since the last `end_appends`.
-        self.isr_states: list[tuple[int, IsrState]] = []
+        # The places, ISR states and end offsets of the batches that wait for the disk, since the last `end_appends`.
+        self.isr_states: list[tuple[int, IsrState, int]] = []
         # How many batches of this request still wait in `LargeBatches`, which appends the slow ones later.
         self.unappended = 0
         # The number of events that the response still waits for. The first one is `end_appends`.
@@ -85,11 +85,11 @@ class PendingProduce:
     def append(self, place: int, partition: Partition, records: bytes | memoryview, now_ms: int) -> AppendResult | None:
         """Append a batch, and start waiting for it. `now_ms` is when the request began. Raises KafkaError.
 
-        Returns None if the batch would block the event loop for too long. `LargeBatches` then appends it later."""
+        Returns None if the batch is held, or would block the event loop for too long. `LargeBatches` then has it."""
         check_records(self.version, records, has_transactional_id=self.has_transactional_id)
         large_batches, is_large = self.services.large_batches, False
         has_time = self.services.clock.now_ms() <= now_ms + LOOP_MS_MAX
-        if has_time and not large_batches.must_append(partition, records):
+        if has_time and not large_batches.must_append(partition, records, self.acks):
             try:
                 result = partition.append(records, now_ms=now_ms, required_acks=self.acks)
             except BatchTooLarge:
@@ -128,7 +128,7 @@ class PendingProduce:
             self.outstanding += 1
             partition.when_committed(end_offset, _bind(self._replicated, place), self.timeout_ms)
         else:
-            self.isr_states.append((place, role.isr_state))
+            self.isr_states.append((place, role.isr_state, end_offset))
 
     def end_appends(self) -> None:
         """Call it when all but the large batches are appended. Those that wait for the disk share one group commit."""
@@ -138,22 +138,24 @@ class PendingProduce:
         else:
             self._wait_ended()
 
-    def _durable(self, isr_states: list[tuple[int, IsrState]]) -> None:
+    def _durable(self, isr_states: list[tuple[int, IsrState, int]]) -> None:
         """Called when the group commit is complete, or the journal has failed."""
-        for place, state in isr_states:
+        for place, state, end_offset in isr_states:
             if not state.intact:
-                self._isr_state_ended(place, state)
+                self._isr_state_ended(place, state, end_offset)
         self._wait_ended()
 
-    def _isr_state_ended(self, place: int, state: IsrState) -> None:
+    def _isr_state_ended(self, place: int, state: IsrState, end_offset: int) -> None:
         error = state.error
+        if error is ErrorCode.NOT_LEADER_OR_FOLLOWER and state.role and state.role.committed.progress >= end_offset:
+            return  # the group commit has ended only after the handover, because of other partitions
         if error:
             self._wait_failed(place, error)
         elif state.role is not None and (self.acks == ACKS_ALL or (self.acks and state.role.is_provisional)):
             # Other replicas may need the records, too: the in-sync set has changed, or one of them may lead by now.
             self.outstanding += 1
             deadline_ms = self.services.clock.monotonic_ms() + self.timeout_ms
-            state.role.when_log_end_committed(_bind(self._replicated, place), deadline_ms)
+            state.role.when_committed(end_offset, _bind(self._replicated, place), deadline_ms)
 
     def _replicated(self, place: int, error: ErrorCode) -> None:
         """Called when the wait for the high watermark of a partition has ended."""

@@ -120,7 +120,7 @@ def test_preferred_election_waits_until_the_successor_has_all_acknowledged_recor
 
     assert election.is_waiting and orders.assigned.leader == 1
     assert orders.produce(batch(b"b"), acks=1).is_waiting
-    orders.follower(2, 1)
+    orders.follower(2, 2)
     orders.node.run(1)
     assert not election.is_waiting
 

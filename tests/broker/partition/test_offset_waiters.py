@@ -33,15 +33,17 @@ def test_progress_never_decreases() -> None:
     assert waiters.progress == 10
 
 
-def test_waiter_of_a_retried_batch_resumes_with_the_waiter_before_it() -> None:
+def test_waiter_of_a_retried_batch_does_not_wait_for_later_records() -> None:
     resumed: list[tuple[str, ErrorCode]] = []
     waiters = OffsetWaiters(0)
     waiters.wait_for(8, recorder("new", resumed))
     waiters.wait_for(5, recorder("retried", resumed))
     waiters.advance(4)
     assert resumed == []
+    waiters.advance(5)
+    assert resumed == [("retried", ErrorCode.NONE)]
     waiters.advance(8)
-    assert resumed == [("new", ErrorCode.NONE), ("retried", ErrorCode.NONE)]
+    assert resumed == [("retried", ErrorCode.NONE), ("new", ErrorCode.NONE)]
 
 
 def test_waiters_get_an_error_once() -> None:

@@ -2,13 +2,15 @@
 
     run_maintenance_seed(7)        # raises AssertionError with the command that repeats the seed
 
-Producers with acks=1 write all the time. Before each of the `TASKS`, they write more than the links can carry.
+Producers without idempotence write all the time, and retry. Before each of the `TASKS`, more is written with acks=1
+than the links can carry.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Callable, Sequence
 from random import Random
 
 from millstream.protocol.errors import ErrorCode
@@ -35,6 +37,8 @@ TASKS = (
     "reassign",
     *["restart_proxy"] * 3,
 )
+# These break connections, or leave a partition without a successor.
+OUTAGE_TASKS = ("stop_one_after_another", "stop_two", "stop_all", "restart_proxy")
 TASKS_MAX = 3
 PROXIES = ("none", "of each node", "of controller listeners", "transparent", "shared", "sidecars")
 CONTROLLERS = (0, 0, 1, 0, 0, 3, 0)
@@ -63,7 +67,20 @@ def no_acknowledged_record_is_lost_while_no_process_is_killed_and_no_host_is_cut
     return None
 
 
-INVARIANT = no_acknowledged_record_is_lost_while_no_process_is_killed_and_no_host_is_cut_off_for_a_session
+def no_retry_stores_a_record_twice_in_a_planned_handover(
+    cluster: SimulatedCluster, producers: Sequence[BurstProducer]
+) -> str | None:
+    excused = {key for producer in producers for key in producer.may_repeat}
+    for partition in PARTITIONS:
+        leader = cluster.brokers[cluster.brokers[1].image.partition(*partition).leader]
+        counts = Counter(each.key for each in leader.records(*partition))
+        if repeated := [key for key, count in counts.items() if count > 1 and key not in excused]:
+            return f"{partition} repeats {repeated}"
+    return None
+
+
+NO_DUPLICATE = no_retry_stores_a_record_twice_in_a_planned_handover
+NO_LOSS = no_acknowledged_record_is_lost_while_no_process_is_killed_and_no_host_is_cut_off_for_a_session
 
 
 class MaintenanceScenario(Scenario):
@@ -74,6 +91,7 @@ class MaintenanceScenario(Scenario):
         tasks: Sequence[str] = TASKS,
         proxies: Sequence[str] = PROXIES,
         settings: dict[str, str] | None = None,
+        invariants: Sequence[Callable[..., str | None]] = (NO_LOSS, NO_DUPLICATE),
     ) -> None:
         controllers = CONTROLLERS[seed % len(CONTROLLERS)]
         super().__init__(seed, faults_max=TASKS_MAX, settings=settings, controllers=controllers)
@@ -81,6 +99,7 @@ class MaintenanceScenario(Scenario):
         self._add_proxies(proxies[seed % len(proxies)])
         self._tasks = [each for each in tasks if self.world.network.proxies or each != "restart_proxy"]
         self._producers: list[BurstProducer] = []
+        self._invariants = invariants
 
     def _settings(self) -> dict[str, str]:
         return {
@@ -99,21 +118,28 @@ class MaintenanceScenario(Scenario):
     def _run(self) -> None:
         world, cluster = self.world, self.cluster
         self._start()
-        steady = [SteadyProducer(f"steady-{each[1]}", self._context(), each, pause_s=0.15) for each in PARTITIONS]
+        steady = [
+            SteadyProducer(f"steady-{acks}", self._context(), PARTITIONS, acks=acks, pause_s=pause_s)
+            for acks, pause_s in ((1, 0.15), (-1, 0.3))
+        ]
         self._producers += steady
         careful = IdempotentProducer("careful", self._context(), [(TOPIC, 0)], pause_s=0.7)
         clients = RunningClients(cluster, [*steady, careful], TOPIC, partitions=1, replicas=3)
         clients.start()
         for _ in range(self.faults_count):
             world.run_for(self.rng.uniform(0.5, 1.5))
-            getattr(self, f"_{self.rng.choice(self._tasks)}")()
+            task = self.rng.choice(self._tasks)
+            for producer in steady:
+                producer.expects_outages |= task in OUTAGE_TASKS  # its effects may come seconds later
+            getattr(self, f"_{task}")()
             world.poll_until(cluster.is_healed, within_s=HEALED_WITHIN_S, what="the cluster heals")
         clients.stop()
         self._wait_for(clients)
         world.network.slowness = 1
         world.poll_until(cluster.is_quiet, within_s=HEALED_WITHIN_S, what="the replicas agree")
-        if why := INVARIANT(cluster, self._producers):
-            raise InvariantViolation(f"{rule_of(INVARIANT)}: {why}")
+        for invariant in self._invariants:
+            if why := invariant(cluster, self._producers):
+                raise InvariantViolation(f"{rule_of(invariant)}: {why}")
         self._check_end()
 
     def _start(self) -> None:

@@ -111,6 +111,11 @@ class ScriptedNode(ExitStack):
     def is_running(self):
         return self._broker.is_running
 
+    @property
+    def request_bytes(self):
+        """The memory that the requests of clients hold."""
+        return self._broker.node._dispatcher.budget.held_bytes
+
     def findings(self):
         """The text of each health warning, by its kind."""
         return {each.kind: each.text for each in self.finish(self._broker.health())}
