@@ -14,8 +14,9 @@ Ticks and the controller's answers go in. One state comes out, with what to repo
 | CUT_OFF | as ISOLATED, and a lease has ended or no follower fetches | with a lease | the ISR |
 | FAILED | it stops because of its storage. This is final | until it stops | an error |
 
-Safety goes by the clock, because the controller does not wait for a paused node. Blame goes by ticks: after a pause,
-the node gives nothing up, and accuses neither its disk nor other nodes.
+Safety goes by the clock, because the controller does not wait for a paused node. Blame goes by ticks: a busy node gives
+nothing up, and accuses neither its disk nor other nodes. But a pause of half a session counts in full towards the
+node's own session and leases. It counts only `GRACE_TICKS` later, because all nodes may have paused.
 
 A node whose disk hangs or is full cannot store changes to the metadata:
 
@@ -35,12 +36,15 @@ from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from itertools import pairwise
 
 from millstream.broker.cluster.disk_watch import SLOW_MS, DiskActivity, DiskReport, DiskWatch
 from millstream.broker.event_loop.ticker import tick_ms_of
 
 # With a disk that hangs, the active controller hands over when the others have been ahead of it for this long.
 OVERTAKEN_MS = 1000
+# The time that a node has after a pause to reach the controller or its followers. It withholds offsets meanwhile.
+GRACE_TICKS = 2
 
 
 class Status(Enum):
@@ -135,6 +139,7 @@ class NodeStatus:
         is_late = 1000 * (seen.now_s - self._seen.now_s) >= self._tick_ms + SLOW_MS
         self._seen = seen
         self._ticks_s.append(seen.now_s)
+        self._count_missed_ticks()
         asked_at = self._answer.probes_at_offset
         self._disk.tick(seen.disk, is_suspect=is_late or asked_at is not None, may_probe=seen.has_peers)
         stores_nothing = self.disk.hangs or seen.lacks_space
@@ -147,6 +152,16 @@ class NodeStatus:
             self._enter(Status.UNCONFIRMED, *_CONFIRMED, *_LEAVING)
             if self._answered_s <= self._ticks_s[-1 - self._isolation_ticks]:
                 self._enter(Status.ISOLATED, Status.UNCONFIRMED)
+
+    def _count_missed_ticks(self) -> None:
+        ticks_s = self._ticks_s
+        woke = len(ticks_s) - 1 - GRACE_TICKS
+        if self._is_pause(ticks_s[woke - 1], ticks_s[woke]):
+            for index in range(woke):
+                ticks_s[index] = ticks_s[woke] - (woke - index) * self._tick_ms / 1000
+
+    def _is_pause(self, from_s: float, to_s: float) -> bool:
+        return self._session_s / 2 <= to_s - from_s < math.inf
 
     def controller_answered(self, answer: Answer) -> None:
         self._answer, self._answered_s = answer, max(self._answered_s, answer.sent_s)
@@ -218,7 +233,10 @@ class NodeStatus:
 
     @property
     def to_drain(self) -> frozenset[tuple[bytes, int]] | None:
-        return None if self.is_stopping else self._answer.to_drain
+        """None stands for all partitions."""
+        if self.is_stopping:
+            return None
+        return self._answer.to_drain if self._answer.wants_handover else frozenset()
 
     @property
     def may_stop(self) -> bool:
@@ -237,6 +255,13 @@ class NodeStatus:
         """A fetch after this time is a lease. In UNCONFIRMED, only leases protect acks=1, so they go by the clock."""
         by_clock_s = self._seen.now_s - self._lease_ticks * self._tick_ms / 1000
         return self._ticks_s[-1 - self._lease_ticks] if self.is_isolated else by_clock_s
+
+    def is_waking(self, now_s: float) -> bool:
+        """Whether this node may have been replaced during a recent pause. Requests can precede its next tick."""
+        is_unconfirmed = self.state is Status.UNCONFIRMED or now_s - self._answered_s >= self._session_s
+        if not (is_unconfirmed and self._seen.has_successors):
+            return False
+        return any(self._is_pause(*gap) for gap in pairwise([*self._ticks_s, now_s][-2 - GRACE_TICKS :]))
 
     @property
     def must_refuse_writes(self) -> bool:

@@ -96,7 +96,10 @@ async def _fetch(
     named = group.topics
     if named is not None:
         group.topics, refused = await services.slices.run(_resolve(services, context, named))
-    response = await services.groups.offsets.fetch(group, require_stable=require_stable)
+    if services.state.status.is_waking(asyncio.get_running_loop().time()):
+        response = OffsetFetchResponseGroup(group_id=group.group_id, error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+    else:
+        response = await services.groups.offsets.fetch(group, require_stable=require_stable)
     if response.error_code in MOVING and context.api_version >= UNSTABLE_MIN_VERSION and context.session.is_librdkafka:
         response.topics = await services.slices.run(_to_ask_again(named or ()))
     if response.error_code:

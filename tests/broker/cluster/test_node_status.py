@@ -83,12 +83,33 @@ def test_pause_suspends_acks_1_but_blames_nobody(node):
     node.status.received({2: 0})
     node.run(1, probe_s=math.inf, commit_s=math.inf)
     node.now_s += 60
-    node.run(1, answers=False, probe_s=math.inf, commit_s=math.inf)
-    node.run(1)
+    node.run(0.5, answers=False, probe_s=math.inf, commit_s=math.inf)
+    node.answer()
+    node.run(1.5)
     node.catch_up()
 
     assert node.transcript == ["61.25 UNCONFIRMED", "63 SERVING"]
     assert not node.status.unreachable_leaders
+
+
+def test_pause_does_not_extend_the_session(node):
+    node.run(1)
+    node.now_s += 60
+    assert node.status.is_waking(node.now_s), "a request may precede the first tick"
+
+    node.run(0.75, answers=False)
+
+    assert node.transcript == ["61.25 UNCONFIRMED", "61.75 ISOLATED"]
+    assert node.status.leases_since_s > 1 and not node.status.is_waking(node.now_s)
+
+
+def test_node_whose_ticks_are_only_late_is_not_isolated_sooner(node):
+    for _ in range(16):
+        node.now_s += 1
+        node.run(TICK_S, answers=False)
+        assert not node.status.is_waking(node.now_s)
+
+    assert node.transcript == ["3.75 UNCONFIRMED"]
 
 
 def test_only_broker_needs_no_controller(node):

@@ -135,7 +135,6 @@ def test_leader_resets_no_consumer_that_is_ahead_while_it_may_have_a_successor(s
 
     orders.node.lose_controller()
     orders.node.pause(5)
-    orders.node.run(0.5)
 
     assert orders.fetch(2).error is ErrorCode.NOT_LEADER_OR_FOLLOWER
     assert orders.consume() == [b"a"] and orders.consume(1) == []
