@@ -38,7 +38,7 @@ ROLES = [Role(*each) for each in itertools.product(("early", "late"), ("busy", "
 
 @dataclass(frozen=True)
 class Problem:
-    """`kind` is ended, stalled, looped, skipped or lost."""
+    """`kind` is ended, stalled, looped, skipped, lost or stored twice."""
 
     role: Role
     kind: str
@@ -119,6 +119,12 @@ class Cell:
         for program in self._programs.values():
             if lost := [number for number in range(program.acknowledged) if f"{program.name}:{number}" not in stored]:
                 self._note(program, "lost", f"the acknowledged records {lost}")
+
+    def note_duplicates(self, counts: Mapping[str, int]) -> None:
+        """`counts`: how often each value is stored. A program that ends after its record was stored repeats it, too."""
+        for program in self._programs.values():
+            if twice := [number for number in range(program.acknowledged) if counts[f"{program.name}:{number}"] > 1]:
+                self._note(program, "stored twice", f"the records {twice}")
 
     def _running(self) -> list[Program]:
         return [program for program in self._programs.values() if not program.has_failed]

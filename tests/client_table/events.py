@@ -26,7 +26,9 @@ ONE_RECORD = build_batch([Record(0, 0, None, b"value")])
 
 @dataclass(frozen=True)
 class Event:
-    """`coordinator` is the node that coordinates all groups at the start. A planned event loses nothing with acks=1."""
+    """`coordinator` is the node that coordinates all groups at the start.
+
+    A planned event loses nothing with acks=1, and repeats nothing without idempotence."""
 
     run: Callable[[TableCluster, Load], None]
     is_planned: bool

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import threading
 import time
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
@@ -128,13 +129,13 @@ class Load:
         self._writer.purge()
         del self._writer
 
-    def produced_values(self) -> set[str]:
-        """What the topics of the producers contain."""
+    def produced_values(self) -> Counter[str]:
+        """How often the topics of the producers contain each value."""
         partitions = self.partitions("busy-output", "quiet-output")
         with self._cluster.operator() as operator:
             ends = {each: committed_end(operator, each) for each in partitions}
             batches = consume(operator, Progress(dict.fromkeys(partitions, 0), ends))
-            return {bytes(record.value).decode() for _, records in batches for record in records}
+            return Counter(bytes(record.value).decode() for _, records in batches for record in records)
 
     def delete_topics(self) -> None:
         with self._cluster.operator() as operator:

@@ -32,6 +32,8 @@ def run_event(
     for cell in load.cells:
         if event.is_planned or cell.client.default_acks == "all":
             cell.note_losses(stored)
+        if event.is_planned:
+            cell.note_duplicates(stored)
     load.delete_topics()
     print(f"{event.name}: {time.monotonic() - began_s:.0f} s; waited {', '.join(load.waits)}", flush=True)
     for cell in load.cells:

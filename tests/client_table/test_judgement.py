@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from contextlib import closing
 
 import pytest
@@ -36,6 +37,7 @@ pytestmark = pytest.mark.slow
         ("producer", ["done"], []),
         ("producer", [], ["stalled"]),
         ("producer", ["done", "done"], ["lost"]),
+        ("producer", ["done", "done", "done"], ["lost", "stored twice"]),
     ],
 )
 def test_cell_judges_the_reports_of_a_program(tmp_path, kind, reports, expected):
@@ -49,7 +51,9 @@ def test_cell_judges_the_reports_of_a_program(tmp_path, kind, reports, expected)
 
         cell.advance(loops={})
         cell.note_stalls({("orders", 0): 3}, "after the event")
-        cell.note_losses({f"{name}:0"})
+        stored = Counter({f"{name}:0": 1, f"{name}:2": 2})
+        cell.note_losses(stored)
+        cell.note_duplicates(stored)
 
     assert [problem.kind for problem in cell.problems] == expected
 
@@ -73,7 +77,7 @@ def test_excuse_counts_only_for_its_cell_and_symptom(tmp_path, event, kind, fail
     assert (len(cell.problems), len(unused_excuses([cell]))) == (failures, unused)
 
 
-def test_every_excuse_names_a_cell_and_no_lost_or_skipped_record():
+def test_every_excuse_names_a_cell_and_no_lost_skipped_or_repeated_record():
     for bug in KNOWN_BUGS:
         assert bug.client in CLIENTS and bug.event in EVENTS, bug
         assert re.match(r"[^|]*(ended|stalled|looped)", bug.symptom), bug
