@@ -128,6 +128,10 @@ class BrokerConfig(
     advertised_controller_listeners: tuple[Listener, ...] = ()
     security_protocols: Mapping[str, str] = field(default_factory=dict)
 
+    def __hash__(self) -> int:
+        """For caches of what follows from the settings. Not all fields are hashable."""
+        return hash(self.node_id)
+
     @classmethod
     def from_properties(cls, properties: Mapping[str, str]) -> BrokerConfig:
         """Parse and validate static settings.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from itertools import dropwhile
 
 from millstream.broker.config.broker_config import DESCRIBED_DEFINITIONS, MIN_ISR, BrokerConfig
@@ -19,6 +20,9 @@ from millstream.broker.config.topic_configs import (
     topic_value,
 )
 from millstream.protocol.config_numbers import ConfigSource, ConfigType
+
+# How many configs keep their descriptions. A node has one at a time, in a variant for each replication factor.
+CACHED_CONFIGS_MAX = 16
 
 # Settings that are only described if they are set, as in Kafka. If such a rate is listed, tools assume that a throttle
 # is still in force.
@@ -55,6 +59,7 @@ class DescribedConfig:
         return self.definition.name
 
 
+@lru_cache(CACHED_CONFIGS_MAX)
 def with_default_min_isr(config: BrokerConfig, machine_count: int) -> BrokerConfig:
     """The config with which to describe a resource whose replicas are on this many machines.
 
@@ -67,16 +72,26 @@ def with_default_min_isr(config: BrokerConfig, machine_count: int) -> BrokerConf
 
 def describe_topic(config: BrokerConfig, overrides: Mapping[str, str]) -> list[DescribedConfig]:
     """All settings of a topic, sorted by name. `overrides` are the topic's own values."""
-    result = []
-    for name in sorted(TOPIC_DEFINITIONS.keys() | (overrides.keys() & {INTERNAL_SEGMENT_BYTES.name})):
-        definition = topic_definition(name)
-        synonyms = broker_synonyms(config, definition.synonym) if definition.synonym else []
-        value = render(topic_value(config, overrides, name))
-        if name in overrides:
-            synonyms.insert(0, Synonym(name, value, ConfigSource.TOPIC))
-        source = synonyms[0].source if synonyms else ConfigSource.DEFAULT
-        result.append(DescribedConfig(definition, value, source, False, synonyms))
-    return result
+    inherited = _inherited_by_topics(config)
+    return [
+        _describe_topic_setting(config, overrides, name) if name in overrides else inherited[name]
+        for name in sorted(inherited.keys() | (overrides.keys() & {INTERNAL_SEGMENT_BYTES.name}))
+    ]
+
+
+@lru_cache(CACHED_CONFIGS_MAX)
+def _inherited_by_topics(config: BrokerConfig) -> Mapping[str, DescribedConfig]:
+    return {name: _describe_topic_setting(config, {}, name) for name in TOPIC_DEFINITIONS}
+
+
+def _describe_topic_setting(config: BrokerConfig, overrides: Mapping[str, str], name: str) -> DescribedConfig:
+    definition = topic_definition(name)
+    synonyms = broker_synonyms(config, definition.synonym) if definition.synonym else []
+    value = render(topic_value(config, overrides, name))
+    if name in overrides:
+        synonyms.insert(0, Synonym(name, value, ConfigSource.TOPIC))
+    source = synonyms[0].source if synonyms else ConfigSource.DEFAULT
+    return DescribedConfig(definition, value, source, False, synonyms)
 
 
 def describe_broker(config: BrokerConfig) -> list[DescribedConfig]:

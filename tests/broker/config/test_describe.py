@@ -51,6 +51,15 @@ def test_topic_setting_lists_synonyms_in_order_of_precedence() -> None:
     ]
 
 
+def test_topic_is_described_with_the_present_settings_after_others_were_described() -> None:
+    before = BrokerConfig.from_properties({})
+    after = before.with_dynamic(default={"log.retention.ms": "6"}, broker={})
+
+    described = [describe_topic(*each) for each in [(before, {"retention.ms": "4"}), (before, {}), (after, {})]]
+
+    assert [find(each, "retention.ms").value for each in described] == ["4", "604800000", "6"]
+
+
 def test_topic_default_is_converted_when_the_broker_sets_hours() -> None:
     config = find(describe_topic(BrokerConfig.from_properties({"log.retention.hours": "1"}), {}), "retention.ms")
     assert (config.value, config.source) == ("3600000", ConfigSource.DEFAULT)
