@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import NO_LEADER
-from millstream.broker.request import UNNAMED_SOFTWARE, CloseConnection, Session
+from millstream.broker.request import CloseConnection, Session
 
 # A connection is closed when its client has kept asking for leaders for this long. sarama gives up after 750 ms.
 SEARCH_MS_MAX = 700
@@ -44,13 +44,11 @@ def turn_away_if_cut_off(services: Services, session: Session, *, wanted: str, a
 
 
 def turn_away_if_misdirected(services: Services, session: Session, topic: str, index: int) -> None:
-    """For a ListOffsets that gets NOT_LEADER_OR_FOLLOWER. Raises CloseConnection if the client ignores that error.
-
-    Only for software without a name, such as aiokafka. The others refresh their metadata."""
+    """For a ListOffsets that gets NOT_LEADER_OR_FOLLOWER. Raises CloseConnection if the client ignores that error."""
     found = services.metadata.image.partition(topic, index)
     if found is None or found.leader in (NO_LEADER, services.node_id):
         return
-    if session.is_internal or session.client_software_name != UNNAMED_SOFTWARE:
+    if session.is_internal or not session.software.keeps_asking_former_leader_for_offsets:
         return
     asked = topic, index, found.leader_epoch
     count = session.misdirected[1] + 1 if session.misdirected and session.misdirected[0] == asked else 1

@@ -17,9 +17,10 @@ from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 
+from millstream.broker.client_quirks import ClientSoftware
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import SUPPORTED, finalized
-from millstream.broker.network import NODE_SOFTWARE, Api, identity_field, incarnation_in
+from millstream.broker.network import Api, identity_field, incarnation_in
 from millstream.broker.request import ANONYMOUS, RequestContext
 from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, ApiKey
 from millstream.protocol.errors import ErrorCode
@@ -45,21 +46,17 @@ def handle(
     """List the versions of `apis`, and the features of the cluster.
 
     `apis` are those of the listener: a listener for clients and one for controllers serve different ones."""
-    if context.api_version >= SOFTWARE_NAME_MIN_VERSION and not (
-        SOFTWARE_NAME.fullmatch(request.client_software_name)
-        and SOFTWARE_NAME.fullmatch(request.client_software_version)
-    ):
-        return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
+    software = ClientSoftware(request.client_software_name, request.client_software_version)
     if context.api_version >= SOFTWARE_NAME_MIN_VERSION:
-        context.session.client_software_name = request.client_software_name
-        context.session.client_software_version = request.client_software_version
+        if not (SOFTWARE_NAME.fullmatch(software.name) and SOFTWARE_NAME.fullmatch(software.version)):
+            return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
+        context.session.software = software
     if context.api_version >= EXPECTED_NODE_MIN_VERSION and _expects_another_node(services, request):
         return ApiVersionsResponse(error_code=ErrorCode.REBOOTSTRAP_REQUIRED)
     image = services.metadata.image
-    knows_private = request.client_software_name == NODE_SOFTWARE[0]
     knows_level_0 = context.api_version >= FEATURE_LEVEL_0_MIN_VERSION
     response = ApiVersionsResponse(
-        api_keys=[_range(api) for api in apis.values() if knows_private or api.key < FIRST_PRIVATE_KEY],
+        api_keys=[_range(api) for api in apis.values() if software.is_millstream or api.key < FIRST_PRIVATE_KEY],
         supported_features=[
             SupportedFeatureKey(name=name, min_version=low, max_version=high)
             for name, (low, high) in SUPPORTED.items()
@@ -72,7 +69,7 @@ def handle(
             if level
         ],
     )
-    if (request.client_software_name, request.client_software_version) == NODE_SOFTWARE:
+    if software.is_node:
         context.session.claimed_incarnation = incarnation_in(request)
         response.unknown_tagged_fields = identity_field(services.node_id, _visible_cluster_id(services, context))
     return response

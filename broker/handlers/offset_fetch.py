@@ -7,7 +7,7 @@ names topics by id (KIP-516). v0 is not served, because its clients expect offse
 Unlike Kafka:
 - beside a group's NOT_COORDINATOR or COORDINATOR_LOAD_IN_PROGRESS, librdkafka gets UNSTABLE_OFFSET_COMMIT for each
   partition that it has named. Only then does it always repeat the request. Otherwise its consumer may never read.
-- v3 repeats these two errors for each named partition. aiokafka ignores the group's error, and would reset its offsets.
+- in v3, aiokafka gets these two errors for each partition. It ignores the group's, and would reset its offsets.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ GROUP_PERMISSION = permission_of(ApiKey.OFFSET_FETCH, Resource.GROUP)
 TOPIC_PERMISSION = permission_of(ApiKey.OFFSET_FETCH, Resource.TOPIC)
 
 TOP_LEVEL_ERROR_MIN_VERSION = 2
-AIOKAFKA_VERSION = 3
+OVERLOOKED_VERSION = 3
 UNSTABLE_MIN_VERSION = 7
 GROUPS_MIN_VERSION = 8
 TOPIC_ID_MIN_VERSION = 10
@@ -100,7 +100,8 @@ async def _fetch(
         response = OffsetFetchResponseGroup(group_id=group.group_id, error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
     else:
         response = await services.groups.offsets.fetch(group, require_stable=require_stable)
-    if response.error_code in MOVING and context.api_version >= UNSTABLE_MIN_VERSION and context.session.is_librdkafka:
+    needs_unstable = context.session.software.repeats_only_unstable_offset_fetches
+    if needs_unstable and response.error_code in MOVING and context.api_version >= UNSTABLE_MIN_VERSION:
         response.topics = await services.slices.run(_to_ask_again(named or ()))
     if response.error_code:
         return response
@@ -175,13 +176,13 @@ async def _fetch_one(services: Services, context: RequestContext, request: Offse
             for topic in request.topics
         ]
     fetched = await _fetch(services, context, group, request.require_stable)
-    return await services.slices.run(_as_before_v8(context.api_version, request, fetched))
+    return await services.slices.run(_as_before_v8(context, request, fetched))
 
 
 def _as_before_v8(
-    version: int, request: OffsetFetchRequest, fetched: OffsetFetchResponseGroup
+    context: RequestContext, request: OffsetFetchRequest, fetched: OffsetFetchResponseGroup
 ) -> Steps[OffsetFetchResponse]:
-    response = OffsetFetchResponse(error_code=fetched.error_code)
+    version, response = context.api_version, OffsetFetchResponse(error_code=fetched.error_code)
     for topic in fetched.topics:
         answer = OffsetFetchResponseTopic(name=topic.name)
         response.topics.append(answer)
@@ -196,8 +197,8 @@ def _as_before_v8(
                 )
             )
             yield
-    is_overlooked = version == AIOKAFKA_VERSION and fetched.error_code in MOVING
-    if is_overlooked or (fetched.error_code and version < TOP_LEVEL_ERROR_MIN_VERSION):
+    overlooks = version == OVERLOOKED_VERSION and context.session.software.ignores_group_error_of_offset_fetch
+    if (overlooks and fetched.error_code in MOVING) or (fetched.error_code and version < TOP_LEVEL_ERROR_MIN_VERSION):
         # The client reads only the errors of partitions.
         for requested in request.topics or ():
             answer = OffsetFetchResponseTopic(name=requested.name)

@@ -16,7 +16,7 @@ Read `connection.py` first, then `dispatch.py`.
 | `http_server.py`, `http_connection.py`, `http_client.py` | HTTP for the admin port, the registry and tests |
 """
 
-from millstream.broker.network.client_quotas import NODE_SOFTWARE, ClientQuotas
+from millstream.broker.network.client_quotas import ClientQuotas
 from millstream.broker.network.connection import Connection
 from millstream.broker.network.connection_pool import ConnectionPool
 from millstream.broker.network.dispatch import Dispatcher
@@ -39,7 +39,6 @@ from millstream.broker.network.served_apis import Api, BeginFast, error_response
 from millstream.broker.network.tls import TlsRules
 
 __all__ = [
-    "NODE_SOFTWARE",
     "Address",
     "Api",
     "BeginFast",

@@ -41,7 +41,6 @@ from millstream.broker.security import (
 METERS_MAX = 10_000
 # The longest throttle time for the `request_percentage` quota and for connection rate quotas, as in Kafka.
 SHORT_THROTTLE_MS_MAX = 1000
-NODE_SOFTWARE = ("millstream", "node")
 _PERCENT_PER_NS = 100 / 1e9
 
 
@@ -272,8 +271,7 @@ class ClientQuotas:
         A client can send a node's software name, too. So the listener and the sender's permissions are also checked."""
         if session.is_internal:
             return True
-        software = session.client_software_name, session.client_software_version
-        if software != NODE_SOFTWARE:
+        if not session.software.is_node:
             return False
         if session.listener_name != self._node_listener and not (
             self._node_users is not None and self._node_users.is_registered_broker(session)

@@ -184,10 +184,8 @@ class SharePartitionManager:
             except KafkaError as error:
                 return refused_later(error, request.max_wait_ms, self._loop)
             if sender.version < RENEW_MIN_VERSION:
-                software_name = sender.session.client_software_name
-                self._share_partitions.member_limits.joined(
-                    group_id, member_id, self.config_of(group_id), software_name
-                )
+                member_limits = self._share_partitions.member_limits
+                member_limits.joined(group_id, member_id, self.config_of(group_id), sender.session.software)
             await self._share_partitions.close_replaced(group_id)
         acknowledged = await self._members.acknowledge(
             session, sender, acknowledgements, is_renewal=request.is_renew_ack
@@ -215,7 +213,7 @@ class SharePartitionManager:
         wait_ms = fetch_wait_ms(
             request.max_wait_ms,
             self.config_of(group_id),
-            sender.session.client_software_name,
+            sender.session.software,
             brokers=len(self._publisher.image.brokers),
             sessions=len(sessions),
         )

@@ -18,8 +18,8 @@ from __future__ import annotations
 import logging
 from dataclasses import dataclass
 
+from millstream.broker.client_quirks import ClientSoftware
 from millstream.broker.config.group_configs import GroupConfig
-from millstream.broker.request import LIBRDKAFKA
 
 logger = logging.getLogger(__name__)
 
@@ -32,12 +32,12 @@ WAIT_MS_PER_SESSION = 5
 WAIT_MS_MIN = 25
 
 
-def fetch_wait_ms(asked_ms: int, config: GroupConfig, software_name: str, *, brokers: int, sessions: int) -> int:
+def fetch_wait_ms(asked_ms: int, config: GroupConfig, software: ClientSoftware, *, brokers: int, sessions: int) -> int:
     """How long a fetch may wait for records.
 
     librdkafka asks one broker after the other. With a limit, it reads all partitions, and would wait at each broker
     without records between two small deliveries."""
-    if brokers > 1 and config.share_member_max_record_locks and software_name.startswith(LIBRDKAFKA):
+    if brokers > 1 and config.share_member_max_record_locks and software.share_fetches_brokers_in_turn:
         return min(asked_ms, max(WAIT_MS_MIN, WAIT_MS_PER_SESSION * sessions))
     return asked_ms
 
@@ -66,10 +66,10 @@ class MemberLimits:
             return of_group or None
         return min(lowered.records, of_group or lowered.records)
 
-    def joined(self, group_id: str, member_id: str, config: GroupConfig, software_name: str) -> None:
+    def joined(self, group_id: str, member_id: str, config: GroupConfig, software: ClientSoftware) -> None:
         """Called when a member that cannot renew locks begins a session. Only librdkafka clients get a low limit."""
         # They use v1 of ShareFetch, which can neither limit a delivery nor renew a lock.
-        if software_name.startswith(LIBRDKAFKA) and not config.share_member_max_record_locks:
+        if software.cannot_limit_share_fetches and not config.share_member_max_record_locks:
             self._lowered.setdefault((group_id, member_id), _Lowered(FIRST_RECORDS))
 
     def expired(self, group_id: str, member_id: str, count: int) -> None:

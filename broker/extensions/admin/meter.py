@@ -24,7 +24,6 @@ from millstream.broker.fetching import EncodedFetch
 from millstream.broker.handlers.produce.fast_path import FastProduce
 from millstream.broker.metadata import MetadataDelta, MetadataImage
 from millstream.broker.network import Api, BeginFast, Connection, Encoder, PendingResponse
-from millstream.broker.network.client_quotas import NODE_SOFTWARE
 from millstream.broker.network.pending_response import ResponseConnection, StartedRequest
 from millstream.broker.request import CloseConnection, EncodedResponse, RequestContext
 from millstream.protocol.api_keys import ApiKey
@@ -34,7 +33,6 @@ from millstream.protocol.messages.fetch import FetchResponse
 from millstream.protocol.messages.produce import ProduceRequest
 
 FAST_REQUESTS_PER_SAMPLE = 32
-_NODE_VERSION = NODE_SOFTWARE[1]
 # Kafka refuses a partition with these errors before it counts it.
 _UNCOUNTED = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
 
@@ -247,7 +245,7 @@ class MeasuredFetch(MeasuredResponse):
     def count(self, response: Any) -> None:
         session = self.connection.session
         is_follower = is_node = session.is_follower
-        if not is_follower and session.client_software_version == _NODE_VERSION:
+        if not is_follower and session.software.is_node:
             # Either a follower whose first fetch is refused, or a read for metrics or the console, which is no traffic.
             is_node = self.connection.quotas.is_node(session)
             is_follower = is_node and bool(getattr(response, "error_code", 0))

@@ -137,7 +137,7 @@ def _volume(volume: Volume) -> Iterator[str]:
 
 def _software(sources: MetricsSources) -> Iterator[str]:
     clients = Counter(
-        (listener.name, connection.session.client_software_name, connection.session.client_software_version)
+        (listener.name, connection.session.software.name, connection.session.software.version)
         for listener in sources.listeners
         for connection in tuple(listener.connections)
     )

@@ -7,7 +7,7 @@ records that were written in between. So `Cluster.wait_for_group` and a reset co
 | what | is noted at |
 |---|---|
 | a classic member gets partitions | its JoinGroup request, except for the partitions that it keeps |
-| the same, if its software has no name | its next OffsetFetch: until then, aiokafka reads as in the last generation |
+| the same, if it may be aiokafka | its next OffsetFetch: until then, it reads as in the last generation |
 | another member gets partitions | the first ConsumerGroupHeartbeat response that has them |
 | a connection starts to read a partition | its last ListOffsets response, once it has fetched the partition |
 
@@ -26,10 +26,10 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, TypeAlias
 
-from millstream.broker.extensions.faults.injection import FULL, OWN_SOFTWARE, serve_request
+from millstream.broker.extensions.faults.injection import FULL, serve_request
 from millstream.broker.network import Api, Connection
 from millstream.broker.platform.real_time import monotonic_s
-from millstream.broker.request import UNNAMED_SOFTWARE, RequestContext, Session
+from millstream.broker.request import RequestContext, Session
 from millstream.protocol import ApiKey, ProtocolError, TopicPartition, decode
 from millstream.protocol.fetch_bytes import SplitFetch, fetch_layout
 from millstream.protocol.messages.consumer_protocol import ConsumerProtocolSubscription, decode_embedded
@@ -37,7 +37,7 @@ from millstream.protocol.messages.fetch import FetchRequest
 
 # The time that a new member gets for its start, before a Fetch without ListOffsets can stand for it.
 LOOKUP_S = 1.5
-# How long after its JoinGroup a member with unnamed software gets its partitions, if it sends no OffsetFetch.
+# How long after its JoinGroup a member that may be aiokafka gets its partitions, if it sends no OffsetFetch.
 OFFSET_FETCH_S = 1.0
 
 _Times: TypeAlias = dict[TopicPartition, float]
@@ -120,7 +120,7 @@ class ConsumerStarts:
                 owned = decode_embedded(ConsumerProtocolSubscription, protocol.metadata).owned_partitions
                 kept = [(each.topic, index) for each in owned for index in each.partitions]
         member = _Member(request.member_id, monotonic_s(), dict.fromkeys(kept, 0.0))
-        if context.session.client_software_name == UNNAMED_SOFTWARE:
+        if context.session.software.reads_old_positions_until_offset_fetch:
             member.joined_s += OFFSET_FETCH_S
             member.awaits_offsets = True
         self._notes(context.session).members[request.group_id] = member
@@ -189,7 +189,7 @@ class ConsumerStarts:
 
 
 def _handle(api: Api, watch: Any, services: Any, context: RequestContext, request: Any) -> Any:
-    if context.session.is_internal or context.session.client_software_name == OWN_SOFTWARE:
+    if context.session.is_internal or context.session.software.is_millstream:
         return api.handle(services, context, request)
     return watch(api, services, context, request)
 

@@ -19,7 +19,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from millstream.broker.extensions.faults.injection import OWN_SOFTWARE, serve_request
+from millstream.broker.extensions.faults.injection import serve_request
 from millstream.broker.extensions.faults.refusals import refusal
 from millstream.broker.network import Api
 from millstream.broker.request import RequestContext, Session
@@ -66,7 +66,7 @@ class ClientHold:
 
     def _handle(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
         # Only ApiVersions tells whether a connection is that of another node.
-        is_exempt = api.key is ApiKey.API_VERSIONS or context.session.client_software_name == OWN_SOFTWARE
+        is_exempt = api.key is ApiKey.API_VERSIONS or context.session.software.is_millstream
         if is_exempt or context.session.is_internal or self._is_open.is_set():
             return self._serve(api, services, context, request)
         return self._serve_later(api, services, context, request)

@@ -15,6 +15,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from millstream.broker.client_quirks import ClientSoftware
 from millstream.broker.extensions.faults.refusals import refusal
 from millstream.broker.extensions.faults.rules import GROUP_LISTS, TOPIC_LISTS, FaultAction, FaultRule, FaultRules
 from millstream.broker.handler_support.calls import call
@@ -29,8 +30,6 @@ from millstream.protocol.messages.metadata import MetadataRequest, MetadataRespo
 
 logger = logging.getLogger(__name__)
 
-# What other nodes and Millstream's tools send as the name of their software (KIP-511).
-OWN_SOFTWARE = "millstream"
 # How soon a request that is held notices that its rule was removed.
 HELD_CHECK_S = 0.05
 # How many requests the rules may hold back at the same time. The connection of any further one is closed.
@@ -69,8 +68,8 @@ class Faults:
     def _handle(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
         if isinstance(request, SplitFetch):  # there were no rules when it arrived
             return api.handle(services, context, request)
-        software = request.client_software_name if api.key is ApiKey.API_VERSIONS else ""
-        if OWN_SOFTWARE in (software, context.session.client_software_name) or not self._rules.exist():
+        is_own = api.key is ApiKey.API_VERSIONS and ClientSoftware(request.client_software_name).is_millstream
+        if is_own or context.session.software.is_millstream or not self._rules.exist():
             return api.handle(services, context, request)
         if api.key is ApiKey.FETCH and (answer := self._without_session(request)) is not None:
             return answer

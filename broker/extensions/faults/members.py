@@ -155,7 +155,7 @@ class OpenMembers:
 
 
 def _is_eager(session: Session, join: Any) -> bool:
-    is_known = session.is_librdkafka or session.client_software_name == "apache-kafka-java"
+    is_known = session.software.drops_positions_in_eager_rebalances
     return is_known and any(each.name in _EAGER_ASSIGNORS for each in getattr(join, "protocols", ()))
 
 

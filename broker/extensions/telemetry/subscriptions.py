@@ -95,7 +95,7 @@ def wanted_of(subscriptions: list[Subscription], instance_id: bytes, session: Se
 def client_properties(instance_id: bytes, session: Session) -> Iterator[tuple[str, str]]:
     yield "client_instance_id", uuid_text(instance_id)
     yield "client_id", session.client_id
-    yield "client_software_name", session.client_software_name
-    yield "client_software_version", session.client_software_version
+    yield "client_software_name", session.software.name
+    yield "client_software_version", session.software.version
     yield "client_source_address", session.client_host
     yield "client_source_port", str(session.client_port)

@@ -131,7 +131,7 @@ def test_librdkafka_is_asked_to_repeat_its_fetch_beside_not_coordinator(node, ve
 
 @pytest.mark.parametrize(
     ("version", "software", "everything"),
-    [(9, JAVA, False), (6, LIBRDKAFKA, False), (9, LIBRDKAFKA, True)],
+    [(9, JAVA, False), (3, JAVA, False), (6, LIBRDKAFKA, False), (9, LIBRDKAFKA, True)],
 )
 def test_other_fetches_get_only_not_coordinator(node, version, software, everything):
     move_coordinator(node)

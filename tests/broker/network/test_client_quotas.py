@@ -11,6 +11,7 @@ import pytest
 from support.network.manual_responses import ManualResponses, serve_manual_responses
 from support.network.served import LIMITS, Client, serve, until
 
+from millstream.broker.client_quirks import ClientSoftware
 from millstream.broker.network import Api, ClientQuotas
 from millstream.broker.network.backlog import FIXED_SOCKET_BYTES, WAIT_MS_MAX, Backlog
 from millstream.broker.network.request_budget import READ_BYTES_MAX
@@ -76,7 +77,7 @@ def test_requests_of_nodes_are_exempt() -> None:
     limits[QuotaKey.REQUEST_PERCENTAGE] = 1e-9
     quotas = quotas_with({QuotaEntity(DEFAULT): limits})
     node = client("ANONYMOUS", "broker-2")
-    node.client_software_name, node.client_software_version = "millstream", "node"
+    node.software = ClientSoftware("millstream", "node")
     quotas.record_time(node, 0)
     assert produce(quotas, node, 1000) == 0
     assert quotas.response_throttle_ms(client("ANONYMOUS"), HeartbeatResponse()) == 0
@@ -89,7 +90,7 @@ def test_requests_of_nodes_are_exempt() -> None:
 def test_client_that_claims_to_be_a_node_is_throttled_on_a_listener_for_clients() -> None:
     quotas = quotas_with({QuotaEntity(DEFAULT): {QuotaKey.PRODUCER_BYTE_RATE: 1.0}})
     forger = Session("EXTERNAL", "127.0.0.1", "app", "User:alice")
-    forger.client_software_name, forger.client_software_version = "millstream", "node"
+    forger.software = ClientSoftware("millstream", "node")
     assert produce(quotas, forger, 1000) > 0
 
 
@@ -100,7 +101,7 @@ def test_only_a_user_with_cluster_action_is_exempt_as_a_node(user, is_throttled)
     quotas = ClientQuotas(ManualClock(), node_listener="PLAINTEXT", authorizer=authorizer)
     quotas.update({QuotaEntity(DEFAULT): {QuotaKey.PRODUCER_BYTE_RATE: 1.0}})
     session = client(user)
-    session.client_software_name, session.client_software_version = "millstream", "node"
+    session.software = ClientSoftware("millstream", "node")
 
     assert (produce(quotas, session, 1000) > 0) == is_throttled
 

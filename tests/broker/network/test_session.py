@@ -67,4 +67,4 @@ def test_session_has_the_software_of_the_client_after_api_versions(node) -> None
     session = Session("PLAINTEXT", "127.0.0.1")
     context = RequestContext(ApiKey.API_VERSIONS, 3, 1, session)
     APIS[ApiKey.API_VERSIONS].handle(node.services, context, request)
-    assert (session.client_software_name, session.client_software_version) == ("apache-kafka-java", "4.0.0")
+    assert (session.software.name, session.software.version) == ("apache-kafka-java", "4.0.0")

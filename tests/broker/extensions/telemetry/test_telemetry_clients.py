@@ -7,6 +7,7 @@ from itertools import count
 
 import pytest
 
+from millstream.broker.client_quirks import ClientSoftware
 from millstream.broker.extensions.telemetry.clients import CLIENTS_MAX, TelemetryClients
 from millstream.broker.extensions.telemetry.subscriptions import subscriptions_of
 from millstream.broker.metadata import MetadataImage
@@ -16,7 +17,9 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.telemetry import PushTelemetryRequest
 
 INTERVAL_MS = 1000
-JAVA = Session("PLAINTEXT", "10.0.0.1", client_id="billing", client_software_name="apache-kafka-java", client_port=5000)
+JAVA = Session(
+    "PLAINTEXT", "10.0.0.1", client_id="billing", software=ClientSoftware("apache-kafka-java"), client_port=5000
+)
 ALL = {"metrics": "*", "interval.ms": str(INTERVAL_MS)}
 
 
