@@ -85,7 +85,8 @@ def test_every_excuse_names_a_cell_and_no_lost_skipped_or_repeated_record():
 
 def test_only_many_requests_without_a_pause_count_as_a_loop(broker):
     [port] = free_ports(1)
-    with closing(RequestCounter({port: broker.port})) as counter:
+    with closing(RequestCounter()) as counter:
+        counter.follow(broker.port, port=port)
         wait_until(lambda: counter.open_ports)
         with RawClient(f"127.0.0.1:{port}") as client:
 
