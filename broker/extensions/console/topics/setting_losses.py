@@ -117,13 +117,17 @@ async def _lost(
     visitor: Visitor, logs: LogReader, topic: TopicImage, age_ms: float, size_bytes: float
 ) -> tuple[int, str]:
     """About how many offsets of a topic are beyond these limits, and a sentence that says so."""
+    unknown_loss = f"How many messages {topic.name} loses is unknown, because"
+    settings = visitor.view.topic_settings(topic.name)
+    if size_bytes < math.inf and settings and settings.value("remote.storage.enable"):
+        return 0, f"{unknown_loss} the bytes in the object store count, too."
     found = {index: log for (_, index), log in (await logs.read([topic])).found.items()}
     kept_from = {index: log.start_offset for index, log in found.items()}
     if age_ms < math.inf:
         with closing(TopicClient(topic, visitor.connect)) as client:
             kept_from = await client.offsets(found, max(0, visitor.view.now_ms() - int(age_ms)))
     if not kept_from:
-        return 0, f"How many messages {topic.name} loses is unknown, because its offsets cannot be read."
+        return 0, f"{unknown_loss} its offsets cannot be read."
     lost = total = 0
     for index, offset in kept_from.items():
         start, end, stored_bytes = found[index]
@@ -133,7 +137,4 @@ async def _lost(
     sentence = f"{topic.name} loses the messages of about {lost:,} of its {count_text(total, 'offset')}."
     if unknown := len(topic.partitions) - len(kept_from):
         sentence += f" The loss in {count_text(unknown, 'more partition')} is unknown."
-    settings = visitor.view.topic_settings(topic.name)
-    if size_bytes < math.inf and settings and settings.value("remote.storage.enable"):
-        sentence += " It can be far more, because the bytes in the object store count, too."
     return lost, sentence

@@ -126,6 +126,16 @@ def test_setting_of_nodes_shows_the_loss_of_the_topics_that_inherit_it(tmp_path)
         assert (defaults["log.retention.ms"], defaults["log.retention.hours"]) == (None, "168")
 
 
+def test_loss_of_a_tiered_topic_is_counted_for_its_age_but_unknown_for_its_size(tmp_path):
+    store = {"remote.log.storage.system.enable": "true", "rsm.config.url": (tmp_path / "store").as_uri()}
+    with ThreadNode(tmp_path, {"admin.port": str(free_ports(1)[0]), **store}) as node:
+        console, path = ConsoleClient(f"http://127.0.0.1:{node.settings['admin.port']}"), "/topics/tiered/settings"
+        aged(node, "tiered", retention_ms="-1", remote_storage_enable="true")
+
+        assert "about 5 of its 6 offsets" in console.submit(path, name="retention.ms", value="2d").text
+        assert "tiered loses is unknown" in console.submit(path, name="retention.bytes", value="1000").text
+
+
 def test_program_needs_no_second_step(node, console, topic):
     aged(node, topic, retention_ms="-1")
 
