@@ -27,7 +27,6 @@ class RetentionCheck:
         self._client, self._topic = client, topic
         self._kept_from_ms: int | None = None
         self._refusal = old_timestamp_refusal(topic)
-        self._has_warned = False
 
     def refusal(self, timestamp: int) -> str:
         """Why a record with this timestamp must not be written, and how to keep it. "" if retention keeps it."""
@@ -43,13 +42,6 @@ class RetentionCheck:
                 if timestamp is not None and (reason := self.refusal(timestamp)):
                     return number, reason
         return None
-
-    def warning(self, timestamp: int) -> str:
-        """A sentence for the first record that is too old, and "" for all others."""
-        if self._has_warned or not self.refusal(timestamp):
-            return ""
-        self._has_warned = True
-        return old_records_warning([self._topic])
 
     def _read(self) -> int:
         try:
