@@ -13,7 +13,7 @@ Read `definition.py` first, then `broker_config.py` and `topic_configs.py`. CONT
 
 from millstream.broker.config.broker_config import BROKER_DEFINITIONS, MIN_ISR, BrokerConfig
 from millstream.broker.config.cluster_settings import parse_voters
-from millstream.broker.config.definition import ConfigError, ConfigErrors, Definition, UpdateMode
+from millstream.broker.config.definition import Definition, UpdateMode
 from millstream.broker.config.describe import (
     DescribedConfig,
     describe_broker,
@@ -36,6 +36,7 @@ from millstream.broker.config.topic_configs import (
     topic_value,
     validate_topic_configs,
 )
+from millstream.broker.config_errors import ConfigError, ConfigErrors
 
 __all__ = [
     "BROKER_DEFINITIONS",

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from millstream.broker.config.definition import ConfigError, Definition
+from millstream.broker.config.definition import Definition
+from millstream.broker.config_errors import ConfigError
 from millstream.protocol.config_numbers import AlterOperation, ConfigType
 from millstream.protocol.errors import ErrorCode, KafkaError
 

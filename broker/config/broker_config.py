@@ -15,16 +15,7 @@ from typing import Any
 
 from millstream.broker.config.cluster_settings import ClusterSettings, ReplicationSettings, parse_servers, parse_voters
 from millstream.broker.config.controller_listeners import check_further_listeners
-from millstream.broker.config.definition import (
-    ConfigError,
-    ConfigErrors,
-    Definition,
-    UpdateMode,
-    Value,
-    definitions_of,
-    render,
-    unknown_name,
-)
+from millstream.broker.config.definition import Definition, UpdateMode, Value, definitions_of, render, unknown_name
 from millstream.broker.config.group_settings import (
     GroupSettings,
     ShareGroupSettings,
@@ -85,6 +76,7 @@ from millstream.broker.config.security_settings import (
 )
 from millstream.broker.config.tiering_settings import STORE_PREFIX, TieringSettings, check_tiering, store_options
 from millstream.broker.config.transaction_settings import TransactionSettings
+from millstream.broker.config_errors import ConfigError, ConfigErrors
 from millstream.broker.hosts import is_loopback, parse_host, resolver_name
 from millstream.protocol.config_numbers import ConfigSource
 

@@ -6,17 +6,9 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from millstream.broker.config.definition import (
-    LONG_MAX,
-    ConfigError,
-    UpdateMode,
-    boolean,
-    integer,
-    listing,
-    long,
-    string,
-)
+from millstream.broker.config.definition import LONG_MAX, UpdateMode, boolean, integer, listing, long, string
 from millstream.broker.config.listeners import check_host
+from millstream.broker.config_errors import ConfigError
 from millstream.broker.hosts import PORT_MAX, host_and_port, split_address
 
 

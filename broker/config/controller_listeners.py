@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from millstream.broker.config.definition import ConfigError
 from millstream.broker.config.listener_security import (
     LISTENER_PREFIX,
     ListenerSecurity,
@@ -12,6 +11,7 @@ from millstream.broker.config.listener_security import (
     security_of,
 )
 from millstream.broker.config.listeners import Listener
+from millstream.broker.config_errors import ConfigError
 
 
 def check_further_listeners(

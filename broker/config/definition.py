@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import dataclasses
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any
 
+from millstream.broker.config_errors import ConfigError
 from millstream.broker.text import java_double_text
 from millstream.protocol.config_numbers import ConfigType
 
@@ -25,26 +26,6 @@ Value = bool | int | float | str | tuple[str, ...] | None
 _METADATA_KEY = "definition"
 # Most settings have their unit at the end of their name. The others declare it.
 _UNITS = ("ms", "bytes", "seconds", "minutes", "hours")
-
-
-class ConfigError(Exception):
-    """An invalid configuration. The message is a sentence for the user.
-
-    `key` is the invalid setting, from which the caller finds its source. It is None if the error does not concern one
-    setting.
-    """
-
-    def __init__(self, sentence: str, *, key: str | None) -> None:
-        super().__init__(sentence)
-        self.key = key
-
-
-class ConfigErrors(ConfigError):
-    """Several invalid settings. The message has a line for each of `errors`."""
-
-    def __init__(self, errors: Sequence[ConfigError]) -> None:
-        super().__init__("\n".join(map(str, errors)), key=errors[0].key)
-        self.errors = errors
 
 
 class UpdateMode(Enum):

@@ -9,7 +9,7 @@ from functools import lru_cache
 from itertools import dropwhile
 
 from millstream.broker.config.broker_config import DESCRIBED_DEFINITIONS, MIN_ISR, BrokerConfig
-from millstream.broker.config.definition import ConfigError, Definition, UpdateMode, render
+from millstream.broker.config.definition import Definition, UpdateMode, render
 from millstream.broker.config.kafka_compat_settings import DIRECTORY_RATE
 from millstream.broker.config.listener_security import LISTENER_PREFIX, listener_definition, without_listener
 from millstream.broker.config.topic_configs import (
@@ -19,6 +19,7 @@ from millstream.broker.config.topic_configs import (
     topic_definition,
     topic_value,
 )
+from millstream.broker.config_errors import ConfigError
 from millstream.protocol.config_numbers import ConfigSource, ConfigType
 
 # How many configs keep their descriptions. A node has one at a time, in a variant for each replication factor.

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from millstream.broker.config.alterations import Changes, outcome_of
 from millstream.broker.config.broker_config import DESCRIBED_DEFINITIONS, BrokerConfig
-from millstream.broker.config.definition import ConfigError, Definition, UpdateMode, unknown_name
+from millstream.broker.config.definition import Definition, UpdateMode, unknown_name
 from millstream.broker.config.kafka_compat_settings import (
     DIRECTORY_RATE,
     INERT_DEFINITIONS,
@@ -24,6 +24,7 @@ from millstream.broker.config.listener_security import (
     listener_definition,
     without_listener,
 )
+from millstream.broker.config_errors import ConfigError
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 

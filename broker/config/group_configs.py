@@ -15,7 +15,6 @@ from millstream.broker.config.alterations import Changes, outcome_of
 from millstream.broker.config.broker_config import BROKER_DEFINITIONS, BrokerConfig
 from millstream.broker.config.definition import (
     INT_MAX,
-    ConfigError,
     Definition,
     boolean,
     definitions_of,
@@ -26,6 +25,7 @@ from millstream.broker.config.definition import (
     unknown_name,
 )
 from millstream.broker.config.describe import DescribedConfig, Synonym, broker_synonyms
+from millstream.broker.config_errors import ConfigError
 from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.errors import ErrorCode, KafkaError
 

@@ -13,7 +13,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from millstream.broker.config.definition import ConfigError, Definition, UpdateMode, definitions_of, unknown_name
+from millstream.broker.config.definition import Definition, UpdateMode, definitions_of, unknown_name
 from millstream.broker.config.jaas import KERBEROS, OAUTHBEARER, PLAIN, SCRAM, LoginModule, parse_jaas
 from millstream.broker.config.kafka_compat_settings import (
     INERT_DEFINITIONS,
@@ -28,6 +28,7 @@ from millstream.broker.config.kafka_compat_settings import (
 from millstream.broker.config.listeners import Listener
 from millstream.broker.config.principal_rules import KerberosRules, PrincipalRules
 from millstream.broker.config.security_settings import TLS_1_3_SUITES, SecuritySettings, suites_by_version
+from millstream.broker.config_errors import ConfigError
 from millstream.broker.hosts import is_loopback
 from millstream.protocol.config_numbers import ConfigType
 

@@ -6,19 +6,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from millstream.broker.config.definition import (
-    INT_MAX,
-    ConfigError,
-    UpdateMode,
-    boolean,
-    integer,
-    listing,
-    long,
-    setting,
-    string,
-)
+from millstream.broker.config.definition import INT_MAX, UpdateMode, boolean, integer, listing, long, setting, string
 from millstream.broker.config.listener_security import clients_need_login
 from millstream.broker.config.listeners import Listener
+from millstream.broker.config_errors import ConfigError
 from millstream.broker.hosts import is_loopback
 from millstream.protocol.config_numbers import ConfigType
 

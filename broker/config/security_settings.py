@@ -4,16 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from millstream.broker.config.definition import (
-    ConfigError,
-    UpdateMode,
-    boolean,
-    integer,
-    listing,
-    long,
-    setting,
-    string,
-)
+from millstream.broker.config.definition import UpdateMode, boolean, integer, listing, long, setting, string
+from millstream.broker.config_errors import ConfigError
 from millstream.protocol.config_numbers import ConfigType
 
 

@@ -10,7 +10,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from millstream.broker.config.definition import LONG_MAX, ConfigError, UpdateMode, boolean, integer, long
+from millstream.broker.config.definition import LONG_MAX, UpdateMode, boolean, integer, long
+from millstream.broker.config_errors import ConfigError
 
 STORE_PREFIX = "rsm.config."
 STORE_URL = f"{STORE_PREFIX}url"

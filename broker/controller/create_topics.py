@@ -20,8 +20,8 @@ from millstream.broker.metadata import (
     collision_key,
     topic_name_problem,
 )
-from millstream.broker.metadata.state_topics import OWN_DEFAULTS
-from millstream.broker.metadata.topic_names import CLUSTER_METADATA
+from millstream.broker.state_topics import OWN_DEFAULTS
+from millstream.broker.topic_names import CLUSTER_METADATA
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 # The client leaves this value to the broker's default.

@@ -23,7 +23,7 @@ from operator import itemgetter
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.leadership import active_replicas, choose_leader
 from millstream.broker.metadata import BrokerRegistration, MetadataImage, PartitionRecord, is_rebuilt
-from millstream.broker.metadata.state_topics import STATE_OF
+from millstream.broker.state_topics import STATE_OF
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 REPLICAS_MAX_BY_DEFAULT = 3

@@ -11,9 +11,9 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.health.quorum import may_run_field, second_processes_field, unreadable_field
-from millstream.broker.metadata.topic_names import CLUSTER_METADATA
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_CLUSTER
+from millstream.broker.topic_names import CLUSTER_METADATA
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.quorum import (
     DescribeQuorumRequest,

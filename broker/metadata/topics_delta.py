@@ -15,7 +15,7 @@ from millstream.broker.metadata.records import (
     PartitionRecord,
     TopicRecord,
 )
-from millstream.broker.metadata.topic_names import collision_key, is_internal
+from millstream.broker.topic_names import collision_key, is_internal
 
 # An image remembers the names of this many deleted topics, which is as many as one request can create.
 DELETED_NAMES_MAX = 10_000

@@ -18,7 +18,7 @@ from millstream.broker.config.image_environment import jaas_file_of
 from millstream.broker.config.jaas import KERBEROS, OAUTHBEARER, LoginModule, parse_jaas
 from millstream.broker.config.listener_security import MECHANISMS, security_of
 from millstream.broker.config.listeners import SECURITY_PROTOCOLS
-from millstream.broker.config.properties import read_properties_file
+from millstream.broker.properties import read_properties_file
 from millstream.broker.security.client import (
     CLIENT_MECHANISMS,
     PASSWORD_MECHANISMS,

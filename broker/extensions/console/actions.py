@@ -28,14 +28,14 @@ from millstream.broker.extensions.console.topics.topic_actions import (
     create_topic,
     delete_topic,
 )
-from millstream.broker.metadata.state_topics import (
+from millstream.broker.network.http import HttpError
+from millstream.broker.state_topics import (
     STATE_OF,
     WATCHED_SETTINGS,
     StateChange,
     settings_warning,
     warn_of_change,
 )
-from millstream.broker.network.http import HttpError
 
 ACCESS = {
     ("users",): change_user,

@@ -18,9 +18,9 @@ from millstream.broker.config import BrokerConfig, ConfigError, Definition
 from millstream.broker.config.definition import definitions_of, integer, listing, long, setting, string, unknown_name
 from millstream.broker.config.listeners import SECURITY_PROTOCOLS
 from millstream.broker.metadata import SCHEMAS
-from millstream.broker.metadata.topic_names import topic_name_problem
 from millstream.broker.patterns import name_matcher
 from millstream.broker.security.client_config import client_security
+from millstream.broker.topic_names import topic_name_problem
 from millstream.protocol.config_numbers import ConfigType
 from millstream.protocol.errors import KafkaError
 

@@ -16,7 +16,6 @@ from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
 from millstream.broker.client.registry import LEVELS
 from millstream.broker.client.schema_files import SCHEMA_TYPES, schema_request
-from millstream.broker.config.text_files import read_text_file
 from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.extensions.setup.description import (
     AS_WRITTEN,
@@ -48,6 +47,7 @@ from millstream.broker.security import (
     host_problem,
     word_of,
 )
+from millstream.broker.text_files import read_text_file
 
 PARTITIONS_MAX = 2**31 - 1
 REPLICAS_MAX = 2**15 - 1

@@ -11,10 +11,9 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.config import ConfigError, ConfigErrors
+from millstream.broker.config_errors import ConfigError, ConfigErrors
 from millstream.broker.tools.cli.output import accept_any_text, os_error_text, say
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError
-from millstream.wal import StorageError
 
 if TYPE_CHECKING:
     from millstream.broker.tools.cli.kafka_tools.invocation import KafkaTool
@@ -40,7 +39,7 @@ def exit_code_of(command: Callable[[], None]) -> int:
         return USAGE_ERROR
     except (ConfigError, InvalidArgument) as error:
         return _print_error(str(error), USAGE_ERROR)
-    except (ClientError, StorageError) as error:
+    except ClientError as error:
         return _print_error(str(error), FAILURE)
     except KafkaError as error:
         exit_code = USAGE_ERROR if error.code is ErrorCode.INVALID_REGULAR_EXPRESSION else FAILURE
@@ -51,6 +50,12 @@ def exit_code_of(command: Callable[[], None]) -> int:
         return _print_error(os_error_text(error), FAILURE)
     except KeyboardInterrupt:
         return INTERRUPTED
+    except Exception as error:
+        from millstream.wal import StorageError  # imported late: most commands need no WAL
+
+        if not isinstance(error, StorageError):
+            raise
+        return _print_error(str(error), FAILURE)
     return SUCCESS
 
 

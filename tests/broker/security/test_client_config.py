@@ -8,7 +8,7 @@ import pytest
 from support.network.certificates import Identity, write_key_store
 
 from millstream.broker.config import ConfigError
-from millstream.broker.config.properties import escape_value
+from millstream.broker.properties import escape_value
 from millstream.broker.security.client_config import (
     client_security,
     client_settings,

@@ -19,7 +19,7 @@ from millstream.broker.extensions.console.rendering.layout import as_sentence, s
 from millstream.broker.extensions.console.topics.retention import Retention
 from millstream.broker.extensions.console.topics.settings import SettingChange
 from millstream.broker.metadata import TopicImage
-from millstream.broker.metadata.state_topics import STATE_OF, settings_warning
+from millstream.broker.state_topics import STATE_OF, settings_warning
 from millstream.broker.text import count_text, duration_text
 
 # How many topics get a count of their lost records. Each needs requests to its leaders.

@@ -22,9 +22,9 @@ from millstream.broker.extensions.console.topics.retention import topic_retentio
 from millstream.broker.extensions.console.topics.setting_losses import Comparison, settings_effect
 from millstream.broker.extensions.console.topics.settings import SettingChange
 from millstream.broker.metadata import TopicImage, name_some
-from millstream.broker.metadata.state_topics import OWN_DEFAULTS, STATE_OF
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import CREATE_TOPIC
+from millstream.broker.state_topics import OWN_DEFAULTS, STATE_OF
 from millstream.broker.text import count_text
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.topics import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
-from millstream.broker.metadata.state_topics import STATE_OF, WATCHED_SETTINGS, settings_warning
+from millstream.broker.state_topics import STATE_OF, WATCHED_SETTINGS, settings_warning
 from millstream.broker.tools.cli.output import counted, warn
 
 

@@ -20,11 +20,11 @@ from millstream.broker.client.transactions import (
     list_transactions,
     may_describe_all_ids,
 )
-from millstream.broker.metadata import TRANSACTION_STATE, name_partitions
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_if_incomplete
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, partition_names, say, show_json, show_result, show_rows, warn
+from millstream.broker.topic_names import TRANSACTION_STATE, name_partitions
 from millstream.protocol import TopicPartition
 
 app = typer.Typer(

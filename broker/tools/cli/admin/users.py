@@ -15,8 +15,8 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, describe_users
 from millstream.broker.client.users import alter_user as send_alter
-from millstream.broker.config.text_files import TextFileError, decode_text
 from millstream.broker.security import ITERATIONS_MAX, ITERATIONS_MIN
+from millstream.broker.text_files import TextFileError, decode_text
 from millstream.broker.tools.cli.kafka_tools import configs_output
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import Json

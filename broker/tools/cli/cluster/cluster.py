@@ -165,8 +165,8 @@ def unregister(
     Example:
       millstream cluster unregister 3
     """
-    from millstream.broker.metadata import name_partitions
     from millstream.broker.tools.cli.cluster.findings import fenced_brokers
+    from millstream.broker.topic_names import name_partitions
 
     available, fenced = client.brokers(), fenced_brokers(client)
     if node in available and node not in fenced:

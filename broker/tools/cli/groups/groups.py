@@ -23,7 +23,6 @@ from millstream.broker.client.groups import (
 )
 from millstream.broker.client.share_groups import Queue, ShareOffset, describe_queue, forget_topics
 from millstream.broker.health.groups import start_text
-from millstream.broker.metadata import CONSUMER_OFFSETS
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_if_incomplete
 from millstream.broker.tools.cli.groups.lag_causes import Explanation, explain
 from millstream.broker.tools.cli.groups.pausing import pause, resume, sentences
@@ -44,6 +43,7 @@ from millstream.broker.tools.cli.output import (
     show_result,
     show_rows,
 )
+from millstream.broker.topic_names import CONSUMER_OFFSETS
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.groups import CONSUMER_PROTOCOL, SHARE_PROTOCOL, STREAMS_PROTOCOL
 

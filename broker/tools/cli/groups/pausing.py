@@ -15,7 +15,6 @@ from millstream.broker.client.configs import Alterations, alter_configs, describ
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import is_share_group
 from millstream.broker.client.share_groups import ShareOffset
-from millstream.broker.config.group_configs import PAUSE
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import show_result
 from millstream.protocol import KafkaError
@@ -33,6 +32,8 @@ def pause(client: Client, group: Group, as_json: Json = False) -> None:
     Example:
       millstream groups pause thumbnails
     """
+    from millstream.broker.config.group_configs import PAUSE  # imported late: loads all settings
+
     if not is_share_group(client, group):
         raise ClientError(f"there is no share group {group}; a consumer group pauses when its consumers stop")
     alter_configs(client, ResourceType.GROUP, group, Alterations(set={PAUSE: "true"}), validate_only=False)
@@ -46,6 +47,8 @@ def resume(client: Client, group: Group, as_json: Json = False) -> None:
     Example:
       millstream groups resume thumbnails
     """
+    from millstream.broker.config.group_configs import PAUSE  # imported late: loads all settings
+
     with suppress(KafkaError):  # the user may be allowed to change the group's settings, but not to describe it
         # A group can have this setting before its first member.
         settings = describe_configs(client, ResourceType.GROUP, group, keys=[PAUSE])

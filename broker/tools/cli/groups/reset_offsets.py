@@ -16,7 +16,6 @@ from millstream.broker.client.offsets import commit_offsets, committed_offsets, 
 from millstream.broker.client.rewinding import rewind_positions
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
 from millstream.broker.extensions.record_files.spreadsheets import harmless
-from millstream.broker.metadata import is_internal, name_partitions, name_some
 from millstream.broker.text import plain_text
 from millstream.broker.tools.cli.groups.offset_files import GroupOffsets, line_of, offsets_of, read_group_offsets
 from millstream.broker.tools.cli.groups.reset_targets import NoOffsets, Target, limited_offsets, target_options
@@ -25,6 +24,7 @@ from millstream.broker.tools.cli.kafka_tools import groups_output
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, named_partitions, parse_partitions, with_options
 from millstream.broker.tools.cli.output import counted, partition_names, say, show, show_json, show_rows, warn
+from millstream.broker.topic_names import is_internal, name_partitions, name_some
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
 

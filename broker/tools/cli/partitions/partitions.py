@@ -15,7 +15,6 @@ from millstream.broker.client.offsets import end_offsets, epoch_end, replica_end
 from millstream.broker.client.partition_plans import Plan
 from millstream.broker.client.reassignments import elect_leaders, running_moves
 from millstream.broker.client.rewinding import rewind_positions
-from millstream.broker.metadata import is_internal, name_partitions
 from millstream.broker.text import size_text
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import (
@@ -49,6 +48,7 @@ from millstream.broker.tools.cli.partitions.moves import (
     new_plan,
     wait_for_moves,
 )
+from millstream.broker.topic_names import is_internal, name_partitions
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
 # The end offset of each running replica, by partition and node id.

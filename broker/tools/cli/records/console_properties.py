@@ -12,8 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 import typer
 
-from millstream.broker.client.partitioners import Partitioner
-from millstream.broker.config.properties import read_properties_file
+from millstream.broker.properties import read_properties_file
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import START_WAIT_SETTINGS
 from millstream.broker.tools.cli.other_tools.kafka_cli_rewrites import take_option
@@ -29,8 +28,8 @@ CONSUMER_OPTIONS = {
 PRODUCER_OPTIONS = {"acks": ("--acks",), "compression.type": ("--compression", "-z"), "partitioner": ("--partitioner",)}
 STARTS = {"earliest": "beginning", "latest": "end"}
 STARTS |= {"smallest": "beginning", "beginning": "beginning", "largest": "end", "end": "end"}  # librdkafka's
-# librdkafka's names for our partitioners. The suffix _random concerns records without a key.
-_PARTITIONERS = {"murmur2": Partitioner.JAVA, "consistent": Partitioner.LIBRDKAFKA}
+# librdkafka's names for the values of --partitioner. The suffix _random concerns records without a key.
+_PARTITIONERS = {"murmur2": "java", "consistent": "librdkafka"}
 # Our producer is idempotent with acks=all.
 ALWAYS_SET = (("enable.idempotence", "true"),)
 # Settings of Kafka's clients that do not change which records are written or read.

@@ -9,7 +9,6 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.configs import is_set
-from millstream.broker.config.topic_configs import default_min_isr
 from millstream.protocol.messages.configs import DescribeConfigsResourceResult
 from millstream.protocol.messages.metadata import MetadataResponsePartition
 
@@ -40,6 +39,8 @@ class PartitionFilter:
         replicas = len(partition.replica_nodes) - len(adding)
         min_isr = int(setting.value) if setting and setting.value else 1
         if setting and not is_set(setting):  # the topic reports the default of its partition with the most replicas
+            from millstream.broker.config.topic_configs import default_min_isr  # imported late: loads all settings
+
             min_isr = min(min_isr, default_min_isr(replicas))
         return (
             not self.is_chosen

@@ -12,7 +12,7 @@ from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, first_offsets, offsets_at
 from millstream.broker.client.records import delete_records
-from millstream.broker.metadata.state_topics import StateChange, warn_of_change
+from millstream.broker.state_topics import StateChange, warn_of_change
 from millstream.broker.tools.cli.options import Json, Yes, confirm, named_partitions, parse_time_ms
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, raise_all, say, show_json, show_rows, warn

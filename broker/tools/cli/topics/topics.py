@@ -18,8 +18,7 @@ from millstream.broker.client.reassignments import reassignments
 from millstream.broker.client.topics import add_partitions
 from millstream.broker.client.topics import create_topic as send_create
 from millstream.broker.client.topics import delete_topics as send_delete
-from millstream.broker.metadata import name_some
-from millstream.broker.metadata.state_topics import STATE_OF, StateChange, warn_of_change
+from millstream.broker.state_topics import STATE_OF, StateChange, warn_of_change
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_of_settings
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool
 from millstream.broker.tools.cli.kafka_tools.topics_output import Moves, show_creation, show_topics
@@ -46,6 +45,7 @@ from millstream.broker.tools.cli.topics.patterns import (
     partition_range,
 )
 from millstream.broker.tools.cli.topics.record_deletion import empty
+from millstream.broker.topic_names import name_some
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.messages.configs import DescribeConfigsResourceResult

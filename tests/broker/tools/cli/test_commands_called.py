@@ -58,6 +58,10 @@ def test_other_commands_are_not_imported(arguments: list[str]) -> None:
         "millstream.broker.tools.bench.cli",
         "millstream.broker.node.process",
         "millstream.broker.node.node",
+        "millstream.broker.config",
+        "millstream.broker.metadata",
+        "millstream.wal",
+        "asyncio",
     }
 
 
