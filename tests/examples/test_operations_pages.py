@@ -178,13 +178,14 @@ def test_rolling_upgrade_keeps_the_records(tmp_path):
         for node in cluster.nodes.values():
             wait_until_healthy(page)
             if node is cluster.nodes[3]:
+                page.repeat("cluster health")
                 held_back = page.shell("millstream features upgrade --execute")
                 assert held_back.returncode == 1
-                assert "node 3 runs an older release" in held_back.stdout + held_back.stderr
+                assert "node 3 runs an older release" in held_back.stdout
                 assert "node 3 runs an older release" in page.shell("millstream cluster health").stdout
             node.source = None
             node.restart()
-        page.repeat("cluster health")
+        wait_until_healthy(page)
         page.run_through("features upgrade")
         wait_until(lambda: "upgrade" not in page.shell("millstream cluster health").stdout)
 
