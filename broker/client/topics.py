@@ -45,25 +45,25 @@ def create_topic(
 
     With -1 partitions or replicas, the broker's default applies, or `assignment` has the replicas of each partition.
     Raises KafkaError if it is refused."""
-    request = CreateTopicsRequest(
-        topics=[
-            CreatableTopic(
-                name=topic,
-                num_partitions=partitions,
-                replication_factor=replication_factor,
-                assignments=[
-                    CreatableReplicaAssignment(partition_index=index, broker_ids=nodes)
-                    for index, nodes in enumerate(assignment)
-                ],
-                configs=[CreatableTopicConfig(name=name, value=value) for name, value in (configs or {}).items()],
-            )
+    creatable = CreatableTopic(
+        name=topic,
+        num_partitions=partitions,
+        replication_factor=replication_factor,
+        assignments=[
+            CreatableReplicaAssignment(partition_index=index, broker_ids=nodes)
+            for index, nodes in enumerate(assignment)
         ],
-        timeout_ms=client.timeout_ms,
-        validate_only=validate_only,
+        configs=[CreatableTopicConfig(name=name, value=value) for name, value in (configs or {}).items()],
     )
-    response = client.retry(lambda: client.controller().send(request, CreateTopicsResponse))
-    check(response.topics[0].error_code, response.topics[0].error_message, about=f"topic {topic}")
-    return response.topics[0]
+    [result] = create_topics(client, [creatable], validate_only=validate_only)
+    check(result.error_code, result.error_message, about=f"topic {topic}")
+    return result
+
+
+def create_topics(client: Client, topics: list[CreatableTopic], *, validate_only: bool) -> list[CreatableTopicResult]:
+    """Create topics with one request. The caller checks the error code of each result."""
+    request = CreateTopicsRequest(topics=topics, timeout_ms=client.timeout_ms, validate_only=validate_only)
+    return client.retry(lambda: client.controller().send(request, CreateTopicsResponse)).topics
 
 
 def describe_partitions(

@@ -12,12 +12,12 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import Alterations, alter_configs, describe_many_configs
 from millstream.broker.client.errors import Unreachable, check
 from millstream.broker.client.partitioners import is_filled, is_filled_and_compacted
-from millstream.broker.client.topics import add_partitions, create_topic
+from millstream.broker.client.topics import add_partitions
 from millstream.broker.config.group_configs import ACCEPTED_GROUP_DEFINITIONS, DEAD_LETTER_QUEUE
 from millstream.broker.config.topic_configs import REMOVED_TOPIC_SETTINGS, TOPIC_DEFINITIONS
 from millstream.broker.extensions.setup.description import Group, Setting, SetupError, Topic, suggestion
+from millstream.broker.extensions.setup.new_topics import NewTopics, settings_of_new
 from millstream.broker.extensions.setup.plan import Change, Plan, refused_at
-from millstream.broker.metadata import SCHEMAS
 from millstream.broker.text import count_text
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ConfigSource, ConfigType, ResourceType
@@ -29,7 +29,6 @@ from millstream.protocol.messages.metadata import (
     MetadataResponseTopic,
 )
 
-BROKER_DEFAULT = -1
 # The pause between two checks whether a broker knows a new topic. It is short, because that takes only milliseconds.
 VISIBLE_INTERVAL_S = 0.01
 
@@ -57,10 +56,11 @@ def plan_topics(plan: Plan, client: Client, topics: Mapping[str, Topic]) -> dict
     existing = _existing(client, list(topics)) if topics else {}
     wanted = [name for name in existing if topics[name].settings or topics[name].records]
     described = describe_many_configs(client, ResourceType.TOPIC, wanted)
+    new = NewTopics(client, [topic for name, topic in topics.items() if name not in existing])
     return {
         name: _plan_existing(plan, client, topic, existing[name], described.get(name, {}))
         if name in existing
-        else _plan_new(plan, client, topic)
+        else _plan_new(plan, new, topic)
         for name, topic in topics.items()
     }
 
@@ -84,27 +84,18 @@ def _existing(client: Client, names: Sequence[str]) -> dict[str, MetadataRespons
     return existing
 
 
-def _plan_new(plan: Plan, client: Client, topic: Topic) -> TopicState:
-    # With the broker's default policy, retention would delete the registered schemas.
-    settings = ({"cleanup.policy": "compact"} if topic.name == SCHEMAS else {}) | _values(topic.settings)
+def _plan_new(plan: Plan, new: NewTopics, topic: Topic) -> TopicState:
+    settings = settings_of_new(topic)
     plan.partition_counts[topic.name] = topic.partitions.number if topic.partitions else 1
-    create = partial(
-        create_topic,
-        client,
-        topic.name,
-        partitions=topic.partitions.number if topic.partitions else BROKER_DEFAULT,
-        replication_factor=topic.replicas.number if topic.replicas else BROKER_DEFAULT,
-        configs=settings,
-    )
     state = TopicState(0, plan.partition_counts[topic.name], settings)
     with _refused(topic, TOPIC_DEFINITIONS), _unless(ErrorCode.TOPIC_ALREADY_EXISTS):
-        result = create(validate_only=True)
+        result = new.create(topic, validate_only=True)
         defaults = {each.name: each.value for each in result.configs or ()}
         state = TopicState(0, max(state.partitions, result.num_partitions), {**defaults, **settings})
 
     def make() -> bool:
         with _refused(topic, TOPIC_DEFINITIONS), _unless(ErrorCode.TOPIC_ALREADY_EXISTS):
-            create()
+            new.create(topic, validate_only=False)
             return True
         return False
 

@@ -14,6 +14,7 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.ports import free_ports
 
 from millstream.broker.client.client import Bootstrap, Client
+from millstream.broker.extensions.setup.new_topics import ASSUMED_PARTITIONS, RECORDS_PER_REQUEST
 from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
@@ -67,6 +68,17 @@ quotas:
     assert setting(broker, "topic", topic, "retention.ms") == "100000"
     assert setting(broker, "group", topic, "share.delivery.count.limit") == "3"
     assert apply(broker, text) == apply(broker, text, "--dry-run") == ("", "Nothing to change.\n")
+
+
+def test_topics_that_need_several_requests_are_all_validated_before_the_first_is_created(apply, broker, topic):
+    names = [f"{topic}-{number}" for number in range(RECORDS_PER_REQUEST // ASSUMED_PARTITIONS + 2)]
+    text = "topics:\n" + "".join(f"  {name}:\n" for name in names)
+
+    assert f"line {len(names) + 2}: " in apply(broker, text + "    replicas: 5", code=2).err
+    assert partitions(broker, names[0]) == 0
+
+    assert apply(broker, text).out.splitlines() == [f"create topic {name}" for name in names]
+    assert apply(broker, text).err == "Nothing to change.\n"
 
 
 def test_existing_topic_is_changed_and_nothing_is_deleted(apply, broker, topic):
