@@ -24,6 +24,8 @@ from millstream.protocol.messages.configs import (
 )
 
 TOPICS_PER_REQUEST = 1000
+# Apache Kafka refuses a request that changes more than 10,000 settings.
+ALTERED_PER_REQUEST = 100
 LIST_ANY_KIND_MIN_VERSION = 1
 
 SOURCES: Mapping[int, str] = {
@@ -152,6 +154,20 @@ def alter_configs(
     response = client.retry(send)
     result = response.responses[0]
     check(result.error_code, result.error_message, about=about(kind, name))
+
+
+def alter_many_configs(client: Client, kind: ResourceType, alterations: Mapping[str, Alterations]) -> set[str]:
+    """Change the configurations of topics or groups, by name. Returns the names whose change the broker accepted."""
+    resources = [
+        AlterConfigsResource(resource_type=kind, resource_name=name, configs=each.entries())
+        for name, each in alterations.items()
+    ]
+    accepted: set[str] = set()
+    for start in range(0, len(resources), ALTERED_PER_REQUEST):
+        request = IncrementalAlterConfigsRequest(resources=resources[start : start + ALTERED_PER_REQUEST])
+        response = client.send_to_any(request, IncrementalAlterConfigsResponse)
+        accepted.update(each.resource_name for each in response.responses if not each.error_code)
+    return accepted
 
 
 def is_set(config: DescribeConfigsResourceResult) -> bool:

@@ -21,6 +21,7 @@ from millstream.broker.extensions.mirrors.sync.remarks import Remarks, Skip, nam
 from millstream.broker.extensions.mirrors.sync.setting_rules import (
     Configs,
     Difference,
+    Sides,
     copy_settings,
     deletes_more,
     is_own,
@@ -141,13 +142,15 @@ def copy_topic_settings(
         return {}
     refused: dict[str, KafkaError] = {}
     remarks, limits = Remarks(), {}
+    sides = {}
     for name, there in describe_topics_configs(target, list(map(settings.target_name, here)), refused=refused).items():
-        sides = here[settings.source_name(name)], there
-        why_kept = partial(_why_kept, *sides)
-        copied, reasons = copy_settings(target, ResourceType.TOPIC, name, sides, settings.excludes_setting, why_kept)
+        own = here[settings.source_name(name)]
+        sides[name] = Sides(own, there, partial(_why_kept, own, there))
+    for name, copied, reasons in copy_settings(target, ResourceType.TOPIC, sides, settings.excludes_setting):
         for setting, why in reasons.items():
             remarks.add("setting", setting, name, why)
-        limit = copied.get(BATCH_LIMIT) or (there[BATCH_LIMIT].value if BATCH_LIMIT in there else None)
+        former = sides[name].target.get(BATCH_LIMIT)
+        limit = copied.get(BATCH_LIMIT) or (None if former is None else former.value)
         if limit is not None and limit.isdecimal():
             limits[settings.source_name(name)] = int(limit)
     remarks.report(skip)

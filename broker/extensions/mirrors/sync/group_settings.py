@@ -19,6 +19,7 @@ from millstream.broker.extensions.mirrors.sync.remarks import Remarks, Skip, nam
 from millstream.broker.extensions.mirrors.sync.setting_rules import (
     Configs,
     Difference,
+    Sides,
     copy_settings,
     differences,
     is_own,
@@ -77,7 +78,7 @@ def copy_group_settings(
             is_replaced = is_own(theirs, each.setting) and not settings.mirror_topic_prefix
             return "It was set at the copy" if is_own(ours, each.setting) and not is_replaced else ""
 
-        _, reasons = copy_settings(target, ResourceType.GROUP, group, (theirs, ours), _never, why_kept)
+        [(_, _, reasons)] = copy_settings(target, ResourceType.GROUP, {group: Sides(theirs, ours, why_kept)}, _never)
         for setting, why in reasons.items():
             remarks.add(KIND, setting, group, why)
         name_missing_dead_letter_queue(remarks, group, theirs, target)

@@ -7,11 +7,11 @@ from the brokers, or is a default. There is no list of the settings that are cop
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.configs import Alterations, alter_configs
+from millstream.broker.client.configs import Alterations, alter_configs, alter_many_configs
 from millstream.protocol import ApiKey, KafkaError
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.configs import DescribeConfigsResourceResult
@@ -144,20 +144,27 @@ def set_settings(target: Client, kind: ResourceType, name: str, changes: Mapping
     return refusals
 
 
-def copy_settings(
-    target: Client,
-    kind: ResourceType,
-    name: str,
-    sides: tuple[Configs, Configs],
-    is_excluded: Callable[[str], bool],
-    why_kept: Callable[[Difference], str],
-) -> tuple[dict[str, str], dict[str, str]]:
-    """Copy the settings of one topic or group to the target. `sides` has its settings at the source and the target.
+class Sides(NamedTuple):
+    """The settings of one topic or group. `why_kept` gives the reason to leave a difference, or else empty text."""
 
-    Returns the values that were set, and the reason for each difference that remains, both by setting name."""
-    changes, reasons = plan(*sides, is_excluded, why_kept)
-    refusals = set_settings(target, kind, name, changes)
-    for each in differences(*sides) if refusals else ():
-        if each.setting in refusals:
-            reasons[each.setting] = f"{each.text}. {refusals[each.setting]}"
-    return {setting: value for setting, value in changes.items() if setting not in refusals}, reasons
+    source: Configs
+    target: Configs
+    why_kept: Callable[[Difference], str]
+
+
+def copy_settings(
+    target: Client, kind: ResourceType, sides: Mapping[str, Sides], is_excluded: Callable[[str], bool]
+) -> Iterator[tuple[str, dict[str, str], dict[str, str]]]:
+    """Copy the settings of topics or groups to the target.
+
+    Yields each name, the values that were set, and the reason for each difference that remains, both by setting."""
+    plans = {name: plan(each.source, each.target, is_excluded, each.why_kept) for name, each in sides.items()}
+    wanted = {name: Alterations(set=changes) for name, (changes, _) in plans.items() if changes}
+    can_alter = wanted and ApiKey.INCREMENTAL_ALTER_CONFIGS in target.any().api_versions
+    accepted = alter_many_configs(target, kind, wanted) if can_alter else set()
+    for name, (changes, reasons) in plans.items():
+        refusals = {} if name in accepted else set_settings(target, kind, name, changes)
+        for each in differences(sides[name].source, sides[name].target) if refusals else ():
+            if each.setting in refusals:
+                reasons[each.setting] = f"{each.text}. {refusals[each.setting]}"
+        yield name, {setting: value for setting, value in changes.items() if setting not in refusals}, reasons

@@ -25,6 +25,7 @@ from millstream.broker.extensions.mirrors.sync.setting_rules import (
     TIERING,
     Configs,
     Difference,
+    Sides,
     copy_settings,
     is_own,
 )
@@ -105,8 +106,10 @@ class _SettingsCopier:
         for name, configs in described.items():
             if self._remove(name, configs, [each for each in former.get(name, ()) if (name, each) in gone]):
                 changed.add(name)
-        for name, here in self._in_effect(described, changed).items():
-            self._copy(name, described[name], here)
+        in_effect = self._in_effect(described, changed)
+        sides = {name: self._sides(name, described[name], here) for name, here in in_effect.items()}
+        for name, copied, reasons in copy_settings(self._own, ResourceType.TOPIC, sides, run.settings.excludes_setting):
+            self._note(name, described[name], copied, reasons)
         self._remarks.report(run.skip)
 
     def _remove(self, name: str, configs: Configs, gone: Collection[str]) -> bool:
@@ -144,7 +147,7 @@ class _SettingsCopier:
         described = describe_topics_configs(self._own, list(examples.values()))
         return {name: described[example] for name, example in alike.items() if example in described}
 
-    def _copy(self, name: str, there: Configs, here: Configs) -> None:
+    def _sides(self, name: str, there: Configs, here: Configs) -> Sides:
         run, inherited = self._run, self._run.source.inherited_settings.get(name, {})
 
         def why_kept(each: Difference) -> str:
@@ -155,11 +158,14 @@ class _SettingsCopier:
             is_mirrors = each.setting in DELETING or inherited.get(each.setting) == each.target
             return ONLY_HERE if is_own(here, each.setting) and not is_mirrors else ""
 
+        return Sides(there, here, why_kept)
+
+    def _note(self, name: str, there: Configs, copied: Mapping[str, str], reasons: Mapping[str, str]) -> None:
+        """Remember which copied values the source topic only inherits, and report what was not copied."""
+        run, inherited = self._run, self._run.source.inherited_settings.get(name, {})
         if FORMAT in there and (there[FORMAT].value or "").startswith(OLD_FORMATS):
             why = "records get today's format, and keep their offsets"
             run.skip("record format", f"{there[FORMAT].value} of {name}", why)
-        sides, is_excluded = (there, here), run.settings.excludes_setting
-        copied, reasons = copy_settings(self._own, ResourceType.TOPIC, name, sides, is_excluded, why_kept)
         if new := {setting: value for setting, value in copied.items() if not is_own(there, setting)}:
             run.source.inherited_settings[name] = {**inherited, **new}
         for setting, why in reasons.items():
