@@ -32,7 +32,7 @@ from millstream.protocol.errors import ErrorCode
 
 logger = logging.getLogger(__name__)
 
-# How long a partition holds batches if a follower or the controller hangs. Clients wait at least 10 s for a response.
+# How long a held partition waits for its followers, and then for the controller. Clients wait 10 s or more for both.
 HOLD_MS_MAX = 3000
 
 # None stands for all partitions.
@@ -136,6 +136,8 @@ class Drain:
         """An error has ended the waits of all requests, too."""
         if self._end_offsets.get(partition) == end_offset:
             del self._end_offsets[partition]
+            if partition in self._left_ms:
+                self._left_ms[partition] = HOLD_MS_MAX
             if not self._end_offsets:
                 self._advance()
 

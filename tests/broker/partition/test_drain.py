@@ -190,6 +190,19 @@ def test_slow_follower_does_not_end_the_hold(scripted_node, warnings):
     assert drain.orders.stored() == [b"earlier"] and not warnings.text
 
 
+def test_slow_follower_and_slow_controller_together_do_not_end_the_hold(scripted_node):
+    drain = Draining(scripted_node())
+    later = drain.orders.produce(batch(b"later"))
+    drain.node.run(HOLD_MS_MAX / 1000 - 1)
+    drain.node.hold_syncs("metadata")
+    drain.finish()
+
+    drain.node.run(HOLD_MS_MAX / 1000 - 1)
+    drain.node.release_syncs()
+
+    assert later.error is NOT_LEADER and drain.orders.stored() == [b"earlier"]
+
+
 def test_follower_that_hangs_ends_the_hold_but_not_the_handover(scripted_node, warnings):
     drain = Draining(scripted_node())
 
@@ -205,7 +218,7 @@ def test_controller_that_hangs_ends_the_hold_and_acks_1_still_needs_the_follower
     drain.node.hold_syncs("metadata")
     drain.finish()
 
-    drain.node.run(HOLD_MS_MAX / 1000)
+    drain.node.run(HOLD_MS_MAX / 1000 + HEARTBEAT_S)
 
     assert drain.orders.stored() == [b"earlier", b"later"] and later.is_waiting
     drain.follower.acknowledge(2)
