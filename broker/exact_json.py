@@ -84,6 +84,15 @@ def rewrite_exactly(text: str) -> bytes:
         return write_exactly(read_exactly(text)).encode()
 
 
+def compact_object(text: str) -> bytes | None:
+    """Fast path of `parse_json`, and then `write_exactly` without spaces. None unless the text is a usual object."""
+    try:
+        data = _encode(_decode_raw(text))
+    except NOT_DECODED:
+        return None
+    return data if data.startswith(b"{") and keeps_all_names(text.encode(), data) else None
+
+
 def keeps_all_names(text: bytes, rewritten: bytes) -> bool:
     """A quick proof that no object in `text` has a name twice, which msgspec would accept. False proves nothing.
 

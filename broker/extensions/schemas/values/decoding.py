@@ -196,10 +196,10 @@ def _decoder_of(schema: ValueSchema) -> Decode:
         def read_message(payload: bytes) -> Reading:
             value, marks = messages.read(payload)
             if not marks:
-                return Reading(json.dumps(value, indent=2))
+                return Reading(_indented(value))
             loss = "have fields that the schema lacks, which are not shown" if INCOMPLETE in marks else None
             typed = {TYPE: marks[TYPE], **value} if TYPE in marks else value
-            return Reading(json.dumps(marks | value, indent=2), json.dumps(typed), loss)
+            return Reading(_indented(marks | value), json.dumps(typed), loss)
 
         return read_message
     from millstream.broker.extensions.schemas.avro.decoding import AvroReader
@@ -210,6 +210,11 @@ def _decoder_of(schema: ValueSchema) -> Decode:
     if root.kind == "bytes":  # Confluent's serializers leave out Avro's length
         return lambda payload: Reading(*reader.read(encode_varint(len(payload)) + payload))
     return lambda payload: Reading(*reader.read(payload))
+
+
+def _indented(value: object) -> str:
+    """With `indent`, `json` would use its encoder in Python, which is several times slower."""
+    return msgspec.json.format(json.dumps(value), indent=2)
 
 
 def _read_json(payload: bytes) -> Reading:

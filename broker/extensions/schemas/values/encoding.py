@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from millstream.broker.exact_json import json_problem, parse_json, read_number, write_exactly
+from millstream.broker.exact_json import compact_object, json_problem, parse_json, read_number, write_exactly
 from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
 from millstream.broker.extensions.schemas.values.doubts import Doubt, DoubtReport
 from millstream.broker.extensions.schemas.values.framing import name_bytes
@@ -49,12 +49,13 @@ class _Format(NamedTuple):
     It adds to a list of doubts, and raises ValueError. `is_for_text`: the schema accepts a plain string as a value.
 
     `keeps_type` gets another parsed schema, and a value that fits both schemas. It returns whether both write the value
-    as the same type."""
+    as the same type. `check_json` exists if values are stored as JSON text, and raises ValueError."""
 
     write: Callable[[Any, list[Doubt]], tuple[bytes, bytes]]
     is_for_text: bool = False
     parsed: Any = None
     keeps_type: Callable[[Any, Any], bool] = lambda other, value: True
+    check_json: Callable[[bytes], None] | None = None
 
 
 _FormatOf = Callable[[ValueSchema], _Format]
@@ -122,9 +123,18 @@ class Encoder:
         try:
             return Encoded(self._schema, *self._format.write(value, doubts), doubts)
         except (ValueError, RecursionError) as error:
-            raise ValueError(f"it does not match the schema {self._schema.id}: {error}") from None
+            raise self._mismatch(error) from None
+
+    def _mismatch(self, error: Exception) -> ValueError:
+        return ValueError(f"it does not match the schema {self._schema.id}: {error}")
 
     def _encode_text(self, text: str) -> Encoded:
+        if self._format.check_json is not None and (data := compact_object(text)) is not None:
+            try:
+                self._format.check_json(data)
+            except ValueError as error:
+                raise self._mismatch(error) from None
+            return Encoded(self._schema, b"", data)
         try:
             value = parse_json(text, read_number)
         except ValueError as error:
@@ -195,7 +205,8 @@ def _json(engine: JsonEngine | None, given: ValueSchema) -> _Format:
             doubts.append(_NO_OBJECT)
         return b"", data
 
-    return _Format(write, isinstance(values.schema, dict) and "string" in str(values.schema.get("type")))
+    is_for_text = isinstance(values.schema, dict) and "string" in str(values.schema.get("type"))
+    return _Format(write, is_for_text, check_json=values.check)
 
 
 def _protobuf(given: ValueSchema) -> _Format:

@@ -4,11 +4,18 @@ import base64
 import json
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from support.record_lines import block_of
 
-from millstream.broker.exact_json import read_exactly, rewrite_exactly, write_exactly
+from millstream.broker.exact_json import (
+    compact_object,
+    parse_json,
+    read_exactly,
+    read_number,
+    rewrite_exactly,
+    write_exactly,
+)
 from millstream.broker.extensions.record_files.json_export import json_lines, plain_field
 from millstream.broker.extensions.record_files.json_import import JsonParser
 from millstream.broker.extensions.record_files.json_usual import usual_records
@@ -101,3 +108,15 @@ VALUES = st.recursive(SCALARS, lambda inner: objects(a=inner, b=inner) | inner.m
 @given(VALUES)
 def test_json_is_rewritten_with_all_digits(text):
     assert rewrite_exactly(text) == write_exactly(read_exactly(text)).encode()
+
+
+@given(objects(a=VALUES, b=VALUES, c=VALUES) | VALUES)
+@example('{"a": 1, "a": 2}')
+def test_compact_object_declines_a_text_or_gives_the_same_bytes(text):
+    if (data := compact_object(text)) is not None:
+        value = parse_json(text, read_number)
+        assert (type(value), data) == (dict, write_exactly(value, (",", ":")).encode())
+
+
+def test_usual_object_is_compacted():
+    assert compact_object('{"price": 1.50, "at": "12:30"}') == b'{"price":1.50,"at":"12:30"}'
