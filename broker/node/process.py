@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import gc
 import logging
 import os
@@ -26,6 +25,7 @@ from millstream.broker.node.signal_dumps import SignalDumps
 from millstream.broker.platform.cores import run_on_any_core
 from millstream.broker.platform.data_directory import DirectoryInUse
 from millstream.broker.platform.descriptors import ignore_failed_accepts
+from millstream.broker.platform.heap import FREED_BYTES_KEPT, keep_freed_memory
 from millstream.broker.platform.memory import MemoryShares
 from millstream.broker.platform.page_cache import allows_mincore
 from millstream.broker.platform.platform import Platform
@@ -38,14 +38,6 @@ logger = logging.getLogger(__name__)
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 # The exceptions with which a node refuses to use its data directory. Their messages are for the user.
 REFUSALS = (DirectoryInUse, UnknownMetadata, WrongDirectory)
-
-# Parameter numbers for mallopt(3), from glibc's <malloc.h>.
-_M_TRIM_THRESHOLD, _M_TOP_PAD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -2, -3, -8
-# How much freed memory the process keeps.
-FREED_BYTES_KEPT = 64 * 1024 * 1024
-HEAP_GROWS_BY_BYTES = 4 * 1024 * 1024
-# Larger blocks are returned to the system when they are freed. This is the highest limit that glibc accepts.
-LARGEST_BLOCK_KEPT_BYTES = 32 * 1024 * 1024
 
 # A callback for `serve --processes`, called when the controller has registered this node. Its future completes when the
 # other processes have joined, too. The node serves clients from then on, or after `JOINED_WAIT_S_MAX`.
@@ -78,7 +70,7 @@ def run_node(
     """
     block_diagnostics()
     memory = MemoryShares(MemoryShares.of_process(process_count).limit_bytes, memory_shares_of_extensions(config))
-    _keep_freed_memory(memory.share(FREED_BYTES_KEPT))
+    keep_freed_memory(memory.share(FREED_BYTES_KEPT))
     _tune_garbage_collector()
     allows_mincore()  # now, so that the event loop does not wait for the answer
     try:
@@ -222,20 +214,3 @@ def _tune_garbage_collector() -> None:
     # Collect the second generation often. Otherwise the objects of a large request cause one long pause.
     gc.set_threshold(50_000, 2, 1000)
     gc.enable()
-
-
-def _keep_freed_memory(kept_bytes: int) -> None:
-    """Let glibc reuse large freed blocks.
-
-    By default glibc returns blocks of the size of a large request to the system. Most of the CPU time of bulk produce
-    requests would then go into page faults. Does nothing with other C libraries, or if glibc is configured with
-    environment variables such as MALLOC_TRIM_THRESHOLD_.
-    """
-    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
-    if mallopt is None or any(name.startswith("MALLOC_") for name in os.environ):
-        return
-    mallopt(_M_TRIM_THRESHOLD, kept_bytes)
-    mallopt(_M_TOP_PAD, HEAP_GROWS_BY_BYTES)
-    mallopt(_M_MMAP_THRESHOLD, min(LARGEST_BLOCK_KEPT_BYTES, kept_bytes // 2))
-    if kept_bytes < FREED_BYTES_KEPT:
-        mallopt(_M_ARENA_MAX, 1)  # otherwise the heap of each thread keeps that much

@@ -49,8 +49,14 @@ def usual_records(lines: Lines) -> NewRecords | None:
     """The records of the lines. None if a line is unusual or wrong."""
     try:
         rows = list(map(_LINES.decode, lines.texts))
-        keys = [_bytes(row.key, row.key_base64) for row in rows]
-        values = [_bytes(row.value, row.value_base64) for row in rows]
+        # Hot path: plain text needs no call.
+        keys = [
+            row.key.encode() if row.key and row.key_base64 is UNSET else _bytes(row.key, row.key_base64) for row in rows
+        ]
+        values = [
+            row.value.encode() if row.value and row.value_base64 is UNSET else _bytes(row.value, row.value_base64)
+            for row in rows
+        ]
         headers = [
             [(each.key, _bytes(each.value, each.value_base64)) for each in row.headers] if row.headers else ()
             for row in rows

@@ -13,6 +13,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Batches, Progress
 from millstream.broker.client.errors import Unreachable
 from millstream.broker.extensions.record_files.templates import Block, Printer
+from millstream.broker.platform.heap import keep_freed_memory
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import needing
 from millstream.broker.tools.cli.output import progress_bar, say
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
 
 
 def print_topic(client: Client, wanted: Wanted, properties: Properties, output: Output) -> None:
+    keep_freed_memory()
     waits = current_tool() is not None and wanted.follow
     creates_topic = waits and properties.flag("allow.auto.create.topics", default=True)
     pipe = OutputPipe()

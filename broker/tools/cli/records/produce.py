@@ -24,6 +24,7 @@ from millstream.broker.extensions.record_files.line_checks import LineChecks
 from millstream.broker.extensions.record_files.lines import LineLimit
 from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS, Encoders, Parser, Reporter, each_line, parsed
 from millstream.broker.extensions.record_files.value_lines import ValueRules
+from millstream.broker.platform.heap import keep_freed_memory
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import (
     ConsoleProperties,
@@ -253,6 +254,7 @@ def produce(
 def _import(
     source: Source, parse: Parser, producer: Producer, retention: RetentionCheck | None, *, has_trial: bool
 ) -> None:
+    keep_freed_memory()
     writer = LineImport(producer)
     if has_trial and source.file is not None and os.path.isfile(source.file):
         writer.check(source.trial(retention))
