@@ -43,7 +43,7 @@ def kinds_during(scene, seconds):
 
 
 def test_node_that_answers_late_is_neither_silent_nor_unavailable(scene):
-    asked, _, late = scene.brokers
+    asked, late = scene.brokers[0], scene.third
     late.pause()
     scene.world.after(1, late.resume)
     assert kinds(scene) == set()

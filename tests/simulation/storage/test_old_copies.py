@@ -124,6 +124,7 @@ def test_node_stops_when_the_other_controllers_have_lost_metadata() -> None:
     """They began without it. Otherwise it would follow them with other metadata than theirs."""
     cluster = cluster_with_topic()
     world, complete = cluster.world, restore_old_copies(cluster)
+    world.run_for(10)  # terms follow the clock, and no operator restores two disks within a second
     for broker in cluster.brokers.values():
         if broker is not complete:
             broker.start()

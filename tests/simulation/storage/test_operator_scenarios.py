@@ -15,7 +15,7 @@ from simulation.faults.stored_files import contents, cut_end, put, take
 from simulation.invariants.last_seen import has_vote
 from simulation.machines.broker import SimulatedBroker
 from simulation.machines.cluster import SimulatedCluster
-from simulation.replication.test_cluster_scenarios import TOPIC, cluster_with_topic, leader_of
+from simulation.replication.test_cluster_scenarios import TOPIC, cluster_with_topic, controller_of, leader_of
 from simulation.storage.test_old_copies import produce, send_records
 
 pytestmark = pytest.mark.exhaustive
@@ -176,8 +176,12 @@ def test_stopping_node_stays_in_sync_when_the_other_replica_has_no_power_any_mor
     """Nobody has noticed that yet. The other node comes back without the records that it had not synced."""
     unsynced = {"flush": "os", "log.flush.offset.checkpoint.interval.ms": "600000"}
     cluster, written = written_cluster({"min.insync.replicas": "1", **unsynced}, replicas=2)
-    stopping = next(broker for broker in cluster.brokers.values() if broker.quorum and broker.quorum.is_leader)
-    members = [cluster.brokers[each] for each in stopping.image.topics_by_name[TOPIC].partitions[0].isr]
+    members = [cluster.brokers[each] for each in leader_of(cluster).image.topics_by_name[TOPIC].partitions[0].isr]
+    if (controller := controller_of(cluster)) not in members:
+        stop(controller, cleanly=True)
+        controller.start()
+        cluster.world.poll_until(cluster.is_quiet, within_s=30, what="it is back")
+    stopping = controller_of(cluster)
     assert stopping in members
     [other] = (broker for broker in members if broker is not stopping)
     other.power_loss()
