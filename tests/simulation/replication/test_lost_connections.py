@@ -63,6 +63,22 @@ def test_no_broker_is_fenced_when_proxies_refuse_connections_for_a_second(layout
         assert "fencing" not in caplog.text and cluster.is_ready()
 
 
+def test_no_broker_is_fenced_when_its_sidecar_restarts_soon_after_its_first_fetch(caplog):
+    with closing(World(seed=1)) as world:
+        cluster = SimulatedCluster(world, controllers=1)
+        names = [[broker.machine.name] for broker in cluster.brokers.values()]
+        proxies = [Proxy(world, each, (CLIENT_PORT, CONTROLLER_PORT), sources=each) for each in names]
+        cluster.start()
+        world.run_until(cluster.is_ready, within_s=10)
+        world.run_for(0.1)
+
+        for proxy in proxies:
+            proxy.stop("close and refuse")
+        world.run_for(1)
+
+        assert "fencing" not in caplog.text
+
+
 @pytest.mark.parametrize("is_controller", mostly_exhaustive([True, False]))
 def test_killed_node_is_fenced_within_half_a_second(cluster, is_controller):
     controller = controller_of(cluster)
