@@ -128,6 +128,8 @@ def system_tls() -> ssl.SSLContext:
 
 def reason_of(error: BaseException) -> str:
     """A few words for the user about one of FAILURES, such as "Connection refused"."""
+    if isinstance(error, HTTPError):
+        return f"HTTP status {error.code} {error.reason}".strip()  # Tomcat, for one, sends no reason
     cause = error.reason if isinstance(error, URLError) else error
     return getattr(cause, "strerror", None) or str(cause) or type(cause).__name__
 

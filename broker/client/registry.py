@@ -131,7 +131,7 @@ def read_answer(
     """The JSON of an answer, or None if the registry does not have what was asked for. Raises RegistryRefused."""
     try:
         found = json.loads(content)
-    except ValueError:
+    except (ValueError, RecursionError):
         found = None
     # A 404 only means "not found" if its body has the registry's error code. A 404 without it may come from a proxy
     # while the registry restarts, and is raised as an error below.

@@ -93,7 +93,7 @@ class TokenSource:
     def _renew(self) -> None:
         try:
             self._token, valid_s = retried(self._fetch)
-        except (*FAILURES, LookupError, TypeError) as error:  # report only the reason: the answer may be secret
+        except (*FAILURES, LookupError, TypeError, RecursionError) as error:  # the answer may be secret: never show it
             if self._clock_s() < self._expires_at_s:
                 self._renewed_at_s = min(self._clock_s() + RENEWAL_PAUSE_S, self._expires_at_s)
                 return

@@ -185,9 +185,22 @@ def test_registry_and_identity_provider_cannot_redirect(status):
     with serving() as other, serving(*[redirect(other.url, status)] * 2) as server:
         with pytest.raises(RegistryRefused, match=f"status {status}"):
             RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=None, login="alice:secret").get("/subjects")
-        with pytest.raises(LoginFailed, match=r"there is no token from 127\.0\.0\.1: Moved"):
+        with pytest.raises(LoginFailed, match=rf"there is no token from 127\.0\.0\.1: HTTP status {status} Moved"):
             TokenSource(server.url, LOGIN).token()
         assert not other.requests
+
+
+def test_refusal_of_an_identity_provider_has_its_status_when_it_has_no_reason():
+    with serving(answer(status="401 ")) as server, pytest.raises(LoginFailed, match=r": HTTP status 401$"):
+        TokenSource(server.url, LOGIN).token()
+
+
+def test_answer_with_too_many_levels_is_invalid():
+    with serving(*[answer(b"[" * 30_000)] * 2) as server:
+        with pytest.raises(RegistryRefused, match="status 200"):
+            RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=None, login="alice:secret").get("/subjects")
+        with pytest.raises(LoginFailed, match="no valid answer"):
+            TokenSource(server.url, LOGIN).token()
 
 
 def keys_from(url):

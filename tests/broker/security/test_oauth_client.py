@@ -73,7 +73,7 @@ def test_token_comes_from_an_identity_provider(
     assert list_topics(broker, tmp_path, provider, login.format("secret")) == 0
     capfd.readouterr()
     assert list_topics(broker, tmp_path, provider, login.format("wrong")) == 1
-    assert "there is no token from 127.0.0.1: Unauthorized" in capfd.readouterr().err
+    assert "there is no token from 127.0.0.1: HTTP status 401 Unauthorized" in capfd.readouterr().err
 
 
 @pytest.mark.parametrize("options", ["", 'clientId="old" clientSecret="old" scope="old"'], ids=["alone", "both"])
