@@ -260,9 +260,7 @@ async def send_message(
     visitor: Visitor, topic: TopicImage, form: Form, sender: LineSender, warn: Warn
 ) -> tuple[int, int]:
     """Returns the partition and offset of the new message."""
-    # Refuse a value together with `is_null`, but only from the console's own form, which always has `value_format`. A
-    # script that leaves out that field may send both, and its value is ignored.
-    if is_checked(form, "is_null") and form.get("value") and "value_format" in form:
+    if is_checked(form, "is_null") and form.get("value"):
         reason = 'nothing was sent, because there is a value and "No value (null)" is chosen. Remove one of them'
         raise HttpError(HTTPStatus.BAD_REQUEST, reason)
     headers: list[Header] = [(name, text.encode("utf-8", "surrogateescape")) for name, text in headers_of(form)]
@@ -278,8 +276,6 @@ async def send_message(
         value, value_header = await _content(visitor, topic.name, form, "value", warn, engine)
         if value_header is not None:
             headers = with_schema_header(headers, "value", value_header)
-    elif form.get("value"):
-        warn("the value is left out, because is_null is set")
     if (partition := whole_number(form, "partition")) is None:
         partition = await sender.partition_for(visitor, topic, key, value, chosen_partitioner(form))
     return partition, await _produce(visitor, topic, partition, key, value, headers)

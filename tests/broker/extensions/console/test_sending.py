@@ -78,6 +78,7 @@ def test_value_is_written_with_a_schema_and_sent_again_after_a_change(
         ({"value": "{}", "value_format": "xml"}, "Use text, hex, schema:SUBJECT or id:NUMBER"),
         ({"value": "0", "value_format": "hex"}, "Type two digits for each byte"),
         ({"value": "a", "value_format": "text", "is_null": "true"}, "Remove one of them"),
+        ({"value": "a", "is_null": "true"}, "Remove one of them"),
         ({"value": "", "headers": "trace"}, "Write it like name: value"),
     ],
 )

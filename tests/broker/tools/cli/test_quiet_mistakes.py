@@ -199,19 +199,16 @@ def test_consume_hints_at_the_registry_once_on_a_terminal(node, command, url, to
 
 
 @pytest.mark.parametrize(
-    ("what", "form", "warning"),
+    ("what", "form"),
     [
-        ("messages", {"value": "a", "is_null": "true"}, "value is left out"),
-        ("messages", {"value": "a", "is_null": "False", "key": "", "partition": "", "headers": ""}, None),
-        ("lines", {"lines": "[\n 1\n]", "as_written": "on"}, None),
+        ("messages", {"value": "a", "is_null": "False", "key": "", "partition": "", "headers": ""}),
+        ("lines", {"lines": "[\n 1\n]", "as_written": "on"}),
     ],
 )
-def test_console_warns_of_fields_that_it_cannot_use(node, console, topic, what, form, warning):
+def test_console_does_not_warn_of_fields_that_it_can_use(node, console, topic, what, form):
     node.write(topic, "A")
 
-    said = console.warnings(f"/topics/{topic}/{what}", **form)
-
-    assert warning in said if warning else not said
+    assert not console.warnings(f"/topics/{topic}/{what}", **form)
 
 
 @pytest.mark.parametrize(
