@@ -30,13 +30,13 @@ class HelpGroup(TyperGroup):
     def format_help(self, ctx: Any, formatter: Any) -> None:
         """Prints the help, as Typer's does: without arguments, Typer would drop the text of `formatter`."""
         from rich.panel import Panel
-        from rich.table import Table
+        from rich.table import Column, Table
 
         console, head = literal_console(), ctx.make_formatter()
         _format_command(self, ctx, head)
         console.print(head.getvalue(), soft_wrap=True)
         for title, names in self.panels().items():
-            rows = Table.grid(padding=(0, 2))
+            rows = Table.grid(Column(no_wrap=True), Column(overflow="fold"), padding=(0, 2))
             for name in names:
                 rows.add_row(name, _summary(self.commands[name]))
             console.print(Panel(rows, title=title, title_align="left", border_style="dim"))

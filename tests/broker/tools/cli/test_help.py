@@ -65,3 +65,9 @@ def test_help_lists_every_command_once_with_the_everyday_ones_first(help_of):
 def test_group_without_arguments_lists_its_commands(capfd):
     assert run(["topics"]) == 2
     assert "│ create " in capfd.readouterr().out
+
+
+def test_narrow_terminal_has_the_whole_names_of_commands(help_of, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "30")
+
+    assert "│ delete-offsets " in help_of("groups", "--help")
