@@ -63,7 +63,7 @@ _READ = Struct(">q")
 _READ_RESPONSE = Struct(">qq")
 
 _PRE_VOTE, _TRANSFER, _GRANTED = 1, 2, 4
-# The flag for `VoteResponse.must_not_lead`. Older Millstream versions ignore it.
+# The flag for `VoteResponse.must_not_lead`.
 _MUST_NOT_LEAD = 8
 _REJECTED, _LOST_DATA = 1, 2
 

@@ -73,7 +73,7 @@ class SnapshotMetadata:
     resumed from another node.
 
     `terms` has a pair (first index, term) for each term with entries in the snapshot, oldest first. It keeps at most
-    the last `storage.TERMS_MAX` pairs. Terms from snapshots of older Millstream versions are missing.
+    the last `storage.TERMS_MAX` pairs. A stored snapshot may lack them.
     """
 
     index: int = 0

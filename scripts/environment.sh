@@ -83,9 +83,6 @@ is_installed() {
 ensure_environment() {
     local extras="${1:-}" step=1 steps=2 force="" python
     local stamp="$VENV/millstream-installed-${extras:-program}"
-    if [ "$(readlink "$VENV")" = .venv-free-threaded ]; then
-        rm "$VENV"  # An earlier version of this script made that link. Other links are the user's.
-    fi
     if ! is_usable; then
         python="$(find_python)" || exit 1
         steps=3

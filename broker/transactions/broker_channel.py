@@ -15,7 +15,7 @@ from millstream.protocol.messages.transactions import (
 )
 
 CLIENT_ID = "transactions"
-# The newest versions that this node sends. Older nodes get older ones.
+# The newest versions that this node sends.
 WRITE_TXN_MARKERS_VERSION = 2
 ADD_PARTITIONS_VERSION = 5
 # The timeout of WriteTxnMarkers, which includes the wait for the in-sync replicas. After a timeout, the coordinator
