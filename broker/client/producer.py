@@ -14,6 +14,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Container, Mapping, Sequence
 from functools import partial
+from itertools import chain
 from typing import NamedTuple, NoReturn, cast
 
 from millstream.broker.client.client import Client
@@ -210,7 +211,8 @@ class Producer:
         Raises MissingPartition after it has added the records before, or KafkaError if a broker refuses a batch."""
         count = len(records.numbers)
         value_bytes = sum(map(len, filter(None, records.keys))) + sum(map(len, filter(None, records.values)))
-        size = value_bytes + count * RECORD_OVERHEAD_BYTES
+        header_bytes = sum([len(name) + len(value or b"") for name, value in chain.from_iterable(records.headers)])
+        size = value_bytes + header_bytes + count * RECORD_OVERHEAD_BYTES
         if size > STICKY_BYTES and count > 1:
             self.add_all(records.part(0, count // 2))
             self.add_all(records.part(count // 2, count))

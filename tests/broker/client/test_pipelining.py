@@ -114,3 +114,16 @@ def test_new_leaders_get_each_record_once(cluster, client, topic, end):
         cluster.start(leader)
 
     assert_stored_once_and_in_order(cluster, topic)
+
+
+@pytest.mark.parametrize(
+    ("value", "headers"), [(bytes(10_000), ()), (None, [("trace", bytes(10_000))])], ids=["value", "header"]
+)
+def test_all_bytes_of_a_record_count_for_what_the_producer_holds(cluster, client, topic, value, headers):
+    cluster.create_topic(topic, partitions=PARTITIONS)
+    producer = Producer(client, topic, send_bytes_max=100_000)
+
+    for number in range(60):
+        producer.add(None, value, headers, partition=number % PARTITIONS)
+
+    assert producer.written_count == 50  # the last 100,000 bytes are in flight
