@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, Unreachable
 from millstream.broker.client.new_records import NewRecords
 from millstream.broker.client.producer import MissingPartition, Producer, RecordsRefused
 from millstream.broker.extensions.record_files.line_checks import InvalidLine, Lines
@@ -56,8 +56,8 @@ class LineImport:
                 raise self._stopped(error) from None
             except RecordsRefused as error:
                 raise self._refused(error) from None
-            except BaseException:
-                self._say_what_is_written()
+            except BaseException as error:
+                self._say_what_is_written(lacks_response=isinstance(error, KeyboardInterrupt | Unreachable))
                 raise
 
     def flush(self) -> None:
@@ -102,7 +102,7 @@ class LineImport:
         written = f"{counted(count, 'record')} up to line {last} {'was' if count == 1 else 'were'} written"
         return f" {written}. To continue after them, add --skip-lines {last}"
 
-    def _say_what_is_written(self) -> None:
+    def _say_what_is_written(self, *, lacks_response: bool) -> None:
         """If the broker cannot be reached, or the user presses Ctrl-C, tell the user which lines were written."""
         unwritten, last_sent = self._producer.first_unwritten(), self._producer.last_sent
         last = max(self._last, last_sent) if unwritten is None else unwritten - 1
@@ -112,3 +112,5 @@ class LineImport:
                 say(f"Line {last_sent} may be written as well.")
             elif last_sent > last:
                 say(f"Some of the lines {last + 1} to {last_sent} may be written as well.")
+        elif lacks_response and last_sent > last:
+            say(f"Stopped. No record was acknowledged, but lines up to {last_sent} may be written.")

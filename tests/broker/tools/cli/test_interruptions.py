@@ -125,3 +125,22 @@ def test_interrupted_import_waits_briefly_for_the_requests_in_flight(answers: bo
         assert ("may be written as well" in errors) != answers
         assert run([*arguments, *re.search(r"--skip-lines \d+", errors)[0].split()]) == 0
         assert sorted(each.key for each in cluster.records("orders")) == sorted(keys)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_import_without_any_response_names_the_lines_that_may_be_written(is_refused: bool) -> None:
+    with millstream.Cluster() as cluster:
+        cluster.create_topic("orders")
+        if is_refused:
+            cluster.fail("Produce", error="TOPIC_AUTHORIZATION_FAILED")
+        else:
+            cluster.disconnect("Produce", served=True, times=1000)
+        arguments = ["produce", "orders", "-b", cluster.bootstrap, "--timeout", "3"]
+        command = [sys.executable, "-c", IMPORT.format(grace_s=1), *arguments]
+
+        producer = subprocess.run(command, cwd=ROOT / "tests", input=b"a\nb\nc\n", capture_output=True, check=False)
+
+        assert producer.returncode != 0
+        assert len(cluster.records("orders")) == (0 if is_refused else 3)
+        assert (b"lines up to 3 may be written" in producer.stderr) != is_refused
