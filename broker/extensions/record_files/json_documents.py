@@ -19,6 +19,7 @@ JSON_LINES_MIN = 4
 # Indented JSON is checked as a whole before its first record, so it must fit into memory.
 INDENTED_BYTES_MAX = 32 * 1024 * 1024
 INDENTED_CHUNK_LINES = 10_000
+UNFINISHED = "the JSON does not end in this line. `jq -c .` joins such lines"
 _LIST_OF_OBJECTS = re.compile(rb"\s*\[\s*\{.*\}\s*,\s*\{")
 # Database viewers and shells write comments around the documents that they export.
 _COMMENTS = (b"//", b"/*", b"#", b"--")
@@ -139,7 +140,7 @@ def refusing_list(chunks: Iterator[Chunk], checks: LineChecks) -> Iterator[Chunk
 def refusing_fragments(chunks: Iterator[Chunk], file: str, checks: LineChecks) -> Iterator[Chunk]:
     """Pass the chunks on, up to one in which the lines of a value of JSON would become separate records."""
     count, last = 0, b""
-    is_json = file.lower().endswith(_JSON_SUFFIXES)
+    is_json = file.lower().endswith(_JSON_SUFFIXES) and not checks.is_decoded
     for lines, size in chunks:
         ends = _last_bytes(lines)
         may_open = last in (b"[", b"{") or not ends.isdisjoint(b"[{")
@@ -148,8 +149,7 @@ def refusing_fragments(chunks: Iterator[Chunk], file: str, checks: LineChecks) -
             reason = "each line of the indented JSON would be a record. To keep it whole, remove the text around it"
             checks.doubt(count + text.count(b"\n", 0, found.start()), reason)
         elif is_json and (first := _first_unfinished(lines, ends)):
-            reason = "the JSON does not end in this line. `jq -c .` joins such lines"
-            checks.doubt(count + lines.index(first) + 1, reason)
+            checks.doubt(count + lines.index(first) + 1, UNFINISHED)
         yield lines, size
         if lines:
             count, last = count + len(lines), (lines[-1] or b"")[-1:].strip()
@@ -160,10 +160,10 @@ def _first_unfinished(lines: Sequence[bytes | None], last_bytes: set[int]) -> by
         outlines = set(b"\n".join(filter(None, lines)).translate(None, _ALL_BUT_BRACES).split(b"\n"))
         if all(each.startswith(b"{") and each.count(b"{") == each.count(b"}") for each in outlines):
             return None
-    return next(filter(_is_unfinished_json, lines), None)
+    return next(filter(is_unfinished_json, lines), None)
 
 
-def _is_unfinished_json(line: bytes | None) -> bool:
+def is_unfinished_json(line: bytes | None) -> bool:
     """Whether the line begins an object or a list, and leaves it open. A bracket alone need not be JSON."""
     text = (line or b"").strip()
     opening = text[:1]

@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.exact_json import json_problem, parse_json, read_number
+from millstream.broker.extensions.record_files.json_documents import UNFINISHED, is_unfinished_json
 from millstream.broker.extensions.record_files.json_export import original_of, plain_field
 from millstream.broker.extensions.record_files.json_usual import usual_records, usual_timestamps
-from millstream.broker.extensions.record_files.line_checks import ONE_LINE_EACH, Lines
+from millstream.broker.extensions.record_files.line_checks import ONE_LINE_EACH, InvalidLine, Lines
 from millstream.broker.extensions.record_files.parsing import Encoders, Reporter, each_line
 from millstream.broker.extensions.schemas.values.framing import SIDES, Side, framed, schema_header, with_schema_header
 from millstream.broker.number_types import NumberType
@@ -241,8 +242,13 @@ def _decode_base64(text: Any, name: str) -> bytes:
 
 
 def first_too_old(lines: Lines, retention: RetentionCheck) -> tuple[int, str] | None:
-    """`RetentionCheck.refused_among` for JSON lines, without encoding their records."""
+    """`RetentionCheck.refused_among` for JSON lines, without encoding their records.
+
+    Raises InvalidLine for a line whose JSON is unfinished, as at the end of a file that was cut."""
     usual = usual_timestamps(lines.texts)
+    for number, line in zip(lines.numbers, lines.texts, strict=True) if usual is None else ():
+        if is_unfinished_json(line):
+            raise InvalidLine(number, UNFINISHED)
     if usual is not None and not any(map(retention.refusal, usual)):
         return None
     return retention.refused_among(lines.numbers, list(map(_timestamp_of, lines.texts)))

@@ -64,6 +64,8 @@ class LineChecks:
     # For a file that is read twice: whether this reading runs the checks that only refuse, and those that only warn.
     refuses: bool = True
     warns: bool = True
+    # Whether the caller decodes each line as JSON, and so finds unfinished ones itself.
+    is_decoded: bool = False
 
     def doubt(self, number: int, reason: str) -> None:
         self.refuse(InvalidLine(number, self.with_escape(reason)))

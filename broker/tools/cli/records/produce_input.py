@@ -40,7 +40,8 @@ class Source:
 
     def trial(self, retention: RetentionCheck | None) -> Iterator[Lines]:
         """Read a regular file in advance, without warnings. `retention` is for lines of JSON."""
-        checks = self.checks and replace(self.checks, warn=lambda sentence: None, warns=False)
+        is_decoded = retention is not None
+        checks = self.checks and replace(self.checks, warn=lambda sentence: None, warns=False, is_decoded=is_decoded)
         for lines in self._skipping(read_lines(self.file, checks, self.limit)):
             if retention is not None:
                 from millstream.broker.extensions.record_files.json_import import first_too_old

@@ -248,6 +248,15 @@ def test_record_is_written_when_retention_keeps_it_or_its_loss_is_accepted(
     assert counts(node, topic) == [1]
 
 
+def test_nothing_is_written_when_the_last_line_of_a_large_export_was_cut(node, command, topic):
+    lines = aged(0) * (CHUNK_BYTES // 20) + '{"value": "a'
+
+    said = command("produce T --format json --file F", lines, code=1).err
+
+    assert f"line {lines.count(chr(10)) + 1}: the JSON does not end" in said
+    assert counts(node, topic) == [0]
+
+
 def test_user_who_may_only_write_must_confirm_tombstones_and_old_records(node, command, topic):
     node.create(topic, partitions=3)
     command("acls create --allow User:ANONYMOUS --producer --topic T")
