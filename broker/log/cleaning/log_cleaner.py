@@ -77,7 +77,7 @@ class LogCleaner:
     def failed_logs(self) -> list[PartitionLog]:
         """The logs that need a compaction, but whose last one has failed."""
         failed = (log for log, history in self._histories.items() if history.failed_ms is not None)
-        return [log for log in failed if log.is_open and log.config.compact]
+        return [log for log in failed if log.is_open and log.config.compact and len(log.segments) >= 2]
 
     def must_roll(self, log: PartitionLog, now_ms: int) -> bool:
         """Whether `max.compaction.lag.ms` requires a new segment. Raises StorageError.

@@ -77,19 +77,34 @@ def test_node_stays_healthy_while_its_cleaner_never_rests(site):
     assert log_of(site).compaction_count >= 10
 
 
-def test_failed_compaction_is_reported_until_it_succeeds(site):
-    site.start(SETTINGS | {"log.cleaner.backoff.ms": "5000"}, nodes=1, replicas="1", topic=COMPACTED)
+def fail_a_compaction(site):
+    periods = {"log.cleaner.backoff.ms": "5000", "log.retention.check.interval.ms": "5000"}
+    site.start(SETTINGS | periods, nodes=1, replicas="1", topic=COMPACTED)
     site.broker.machine.disk.fail("write", errno.EIO, path_part=".cleaned")
     for _ in range(2):
         site.world.run_for(0.1)
         site.write()
     site.until(site.findings)
 
+
+def test_failed_compaction_is_reported_until_it_succeeds(site):
+    fail_a_compaction(site)
+
     [finding] = site.findings()
     assert (finding.kind, finding.partitions) == (Kind.COMPACTION_BEHIND, ("orders-0",))
     assert "compaction has failed" in finding.problem
     site.world.run_for(RETRY_MS / 1000 + 6)
     assert not site.findings() and log_of(site).compaction_count
+
+
+def test_failed_compaction_is_not_reported_once_retention_has_deleted_the_records(site):
+    fail_a_compaction(site)
+
+    site.run(f"millstream configs alter topic {TOPIC} --set cleanup.policy=compact,delete --set retention.ms=1")
+    site.until(lambda: not log_of(site).size_bytes)
+
+    site.until(lambda: not site.findings())
+    assert not log_of(site).compaction_count
 
 
 @pytest.fixture
