@@ -7,6 +7,7 @@ import json
 import re
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice, repeat
+from operator import itemgetter
 
 from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.extensions.record_files.line_checks import ONE_LINE_EACH, Chunk, LineChecks
@@ -93,7 +94,8 @@ def _are_records(lines: list[bytes], *, is_json: bool) -> bool:
 
 def _last_bytes(lines: Sequence[bytes | None]) -> set[int]:
     """The bytes with which the lines end. An empty line counts as a space."""
-    return {line[-1] if line else _BLANK[0] for line in lines}
+    ends = set(map(itemgetter(-1), filter(None, lines)))
+    return ends if all(lines) else ends | {_BLANK[0]}
 
 
 def _with_next_line(chunks: Iterator[tuple[list[bytes], int]]) -> Iterator[tuple[list[bytes], int]]:

@@ -67,11 +67,21 @@ def usual_records(lines: Lines) -> NewRecords | None:
         return None
     if any(row.timestamp and looks_like_seconds(row.timestamp) for row in rows if row.offset is UNSET):
         return None
-    if not keeps_all_names(b"".join(lines.texts), msgspec.json.encode(rows)):
+    if not _has_each_name_once(lines, rows):
         return None
     partitions = [None if row.partition is UNSET else row.partition for row in rows]
     timestamps = [None if row.timestamp is UNSET else row.timestamp for row in rows]
     return NewRecords(lines.numbers, keys, values, headers, partitions, timestamps)
+
+
+def _has_each_name_once(lines: Lines, rows: list[_Line]) -> bool:
+    """False proves nothing. Empties the values of `rows`, because writing them as JSON again would be slow."""
+    values = []
+    for row in rows:
+        if row.value:
+            values.append(row.value)
+            row.value = ""
+    return keeps_all_names(b"".join(lines.texts), msgspec.json.encode(rows) + "".join(values).encode())
 
 
 def usual_timestamps(lines: Sequence[bytes]) -> list[int] | None:

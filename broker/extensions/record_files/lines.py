@@ -124,7 +124,7 @@ def _chunks(
         return CsvRows(file, checks).joined(records)
     if checks.joins_json and checks.refuses:
         records = refusing_fragments(records, file, checks)
-    return warning_of_rows(records, file, checks) if checks.warns else records
+    return warning_of_rows(records, file, checks) if checks.warns and not checks.needs_objects else records
 
 
 def _blocks(file: str | None, before_wait: Callable[[], None]) -> Iterator[bytes]:
