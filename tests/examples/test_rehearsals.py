@@ -615,7 +615,7 @@ def grow_to_three_nodes(site):
     with site.client() as client:
         wait_until(lambda: have_internal_topics_grown(client), "three replicas of the internal topics")
     site.run(f"partitions move {' '.join(TOPICS)} {DEAD_LETTERS[0]} --replicas 3 --execute")
-    site.check()
+    site.check("setting * min.insync.replicas")  # its default is 2 for three replicas
 
 
 def have_internal_topics_grown(client):
@@ -640,7 +640,7 @@ def move_to_another_address(site, node):
     node.take_new_ports()
     node.settings = {name: text.replace(former, node.controller) for name, text in node.settings.items()}
     site.start()
-    site.check()
+    site.check("setting topic orders min.insync.replicas")  # the reassignments have left it two replicas
 
 
 def exchange_node_3(site):
