@@ -132,6 +132,9 @@ class LogOpening:
             described_start_offset = self._files.log_starts.get(key, 0)
             if is_returned:
                 self.put_back.add(id_partition)
+                # The journal may have dropped the substitute's entries up to its recovery point.
+                if id_partition not in self._begun_again and (reached_offset := self._files.recovery_points.get(key)):
+                    self.replaced_ends[id_partition] = reached_offset
                 self._files.forget(key)
             recovery_point = self._files.recovery_points.get(key)
             synced = self.synced.find(identity) or SyncedLog()
