@@ -121,7 +121,7 @@ class BrokerConfig(
     security_protocols: Mapping[str, str] = field(default_factory=dict)
 
     def __hash__(self) -> int:
-        """For caches of what follows from the settings. Not all fields are hashable."""
+        """Lets a config be the key of a cache. It uses only the node id, because some fields are not hashable."""
         return hash(self.node_id)
 
     @classmethod

@@ -177,7 +177,7 @@ def is_unfinished_json(line: bytes | None) -> bool:
 
 
 def json_line_count(lines: list[bytes]) -> int:
-    """How many of these lines the object or list of JSON takes with which they begin. 0 if there is none."""
+    """The number of lines of the JSON object or list at the start of `lines`. 0 if they begin with neither."""
     if not lines[0].lstrip().startswith((b"[", b"{")):
         return 0
     text = b"\n".join(lines).decode(errors="replace").strip()
