@@ -77,6 +77,15 @@ def test_broker_accepts_the_configuration_of_the_manifests() -> None:
     assert set(config_of_first_node(secure).security_protocols.values()) == {"SSL"}
 
 
+def test_platform_can_choose_the_user_of_the_pods() -> None:
+    without_ids = "podSecurityContext.runAsUser=null,podSecurityContext.fsGroup=null"
+
+    manifests = helm("template", "millstream", str(CHART), "--set", without_ids)
+
+    [pod] = [each["spec"]["template"]["spec"] for each in resources(manifests) if each["kind"] == "StatefulSet"]
+    assert pod["securityContext"].keys() == {"runAsNonRoot", "fsGroupChangePolicy", "seccompProfile"}
+
+
 def test_pods_get_the_setup_file_and_its_records_unchanged(tmp_path: Path) -> None:
     files = {"setup.yaml": "topics:\n  prices: {records: prices.txt}\n", "prices.txt": "  Zoë {{ 2 }}\r\n\n"}
     for name, text in files.items():

@@ -46,5 +46,13 @@ metrics:
   # for example {release: prometheus}.
   serviceMonitor: {enabled: false, labels: {}}
 
+# OpenShift chooses the user and the group itself, so set runAsUser and fsGroup to null there.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
 nodeSelector: {}
 tolerations: []
