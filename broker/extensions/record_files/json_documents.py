@@ -233,9 +233,12 @@ def _unindented(text: str, checks: LineChecks) -> Iterator[bytes | None]:
 
 
 def _record_spans(text: str, checks: LineChecks) -> Iterator[tuple[int, int]]:
-    """Where each value begins and ends. A list that takes several lines stands for its items."""
+    """Where each value begins and ends. A list that takes several lines stands for its items.
+
+    It is one value if the schema expects a list of its depth."""
+    deeper_list = re.compile(r"\[\s*" * (1 if checks.needs_objects else checks.list_depth + 1))
     for start, end in _json_spans(text, 0, len(text)):
-        is_list = text[start] == "[" and (checks.needs_objects or _INDENTATION.search(text, start, end))
+        is_list = deeper_list.match(text, start) and (checks.needs_objects or _INDENTATION.search(text, start, end))
         yield from _json_spans(text, start + 1, end - 1) if is_list else [(start, end)]
 
 

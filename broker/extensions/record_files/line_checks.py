@@ -55,6 +55,8 @@ class LineChecks:
     keeps_blank: bool = False
     # A schema decides whether a list is one value.
     has_schema: bool = False
+    # The levels of lists that begin each value of the schema. Only a deeper list stands for its items.
+    list_depth: int = 0
     # Whether the lines of an indented value are one record. For kcat, they are not.
     joins_json: bool = True
     # Whether each record is an object of JSON. Then a list stands for its items, even if it takes only one line.

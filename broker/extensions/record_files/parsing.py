@@ -29,6 +29,10 @@ class Encoders(NamedTuple):
     key: Encoder | None = None
     value: Encoder | None = None
 
+    @property
+    def list_depth(self) -> int:
+        return self.value.list_depth if self.value else 0
+
 
 NO_SCHEMAS = Encoders()
 

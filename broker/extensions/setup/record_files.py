@@ -175,7 +175,9 @@ def _parsed(
     )
     parse = file.format.parser(reporter, encoders, ValueRules(file.key_separator))
     is_json, has_schema = file.format is InputFormat.JSON, encoders.value is not None
-    checks = LineChecks(_ESCAPE, warn, has_schema=has_schema, needs_objects=is_json, refuse=refuse)
+    checks = LineChecks(
+        _ESCAPE, warn, has_schema=has_schema, list_depth=encoders.list_depth, needs_objects=is_json, refuse=refuse
+    )
     count = size_bytes = 0
     try:
         for lines in read_lines(file.path, checks if escape else None, lambda: LineLimit(FILE_BYTES_MAX)):

@@ -222,6 +222,7 @@ def _lines(text: bytes, form: Mapping[str, str], encoders: Encoders, warn: Warn)
         warn,
         keeps_blank=not text.lstrip().startswith((b"[", b"{")),
         has_schema=encoders.value is not None,
+        list_depth=encoders.list_depth,
         needs_objects=form.get("format") == InputFormat.JSON,
     )
     with _naming_the_line():

@@ -49,13 +49,16 @@ class _Format(NamedTuple):
     It adds to a list of doubts, and raises ValueError. `is_for_text`: the schema accepts a plain string as a value.
 
     `keeps_type` gets another parsed schema, and a value that fits both schemas. It returns whether both write the value
-    as the same type. `check_json` exists if values are stored as JSON text, and raises ValueError."""
+    as the same type. `check_json` exists if values are stored as JSON text, and raises ValueError.
+
+    `list_depth` says how many levels of lists begin each value, if the schema tells."""
 
     write: Callable[[Any, list[Doubt]], tuple[bytes, bytes]]
     is_for_text: bool = False
     parsed: Any = None
     keeps_type: Callable[[Any, Any], bool] = lambda other, value: True
     check_json: Callable[[bytes], None] | None = None
+    list_depth: int = 0
 
 
 _FormatOf = Callable[[ValueSchema], _Format]
@@ -82,6 +85,7 @@ class Encoder:
         except (KeyError, ValueError, RecursionError) as error:
             raise ValueError(f"the schema {schema.id} cannot be used: {error}") from None
         self.is_for_text = self._format.is_for_text
+        self.list_depth = self._format.list_depth
         self._schema = schema
         self._find_version = find_version
         self._engine = engine
@@ -185,7 +189,10 @@ def _avro(given: ValueSchema) -> _Format:
         # If the whole schema is "bytes", Confluent's serializers leave out Avro's length.
         return b"", data[read_varint(data, 0)[1] :] if schema.kind == "bytes" else data
 
-    return _Format(write, is_for_text, schema, partial(keeps_type, schema))
+    list_depth, inner = 0, schema
+    while inner.kind == "array" and inner.items:
+        list_depth, inner = list_depth + 1, inner.items
+    return _Format(write, is_for_text, schema, partial(keeps_type, schema), list_depth=list_depth)
 
 
 def _json(engine: JsonEngine | None, given: ValueSchema) -> _Format:

@@ -281,6 +281,7 @@ def _line_checks(format: InputFormat, encoders: Encoders, *, tombstones: bool, l
         warn,
         keeps_blank=tombstones or (encoders.value is not None and encoders.value.is_for_text),
         has_schema=encoders.value is not None,
+        list_depth=encoders.list_depth,
         joins_json=not like_kcat,
         needs_objects=format is InputFormat.JSON,
     )

@@ -232,6 +232,27 @@ def test_values_are_written_with_the_latest_schema_of_the_topic(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("topic", "items", "document", "values"),
+    [
+        ("one-list", "int", [1, 2], [[1, 2]]),
+        ("empty-first", "int", [[], [3]], [[], [3]]),
+        ("one-table", {"type": "array", "items": "int"}, [[1], [2]], [[[1], [2]]]),
+        ("two-tables", {"type": "array", "items": "int"}, [[[1]], [[2]]], [[[1]], [[2]]]),
+    ],
+)
+def test_indented_list_is_one_value_if_the_avro_schema_describes_it(
+    registry: tuple[BrokerProcess, str], command: Command, topic: str, items: Any, document: Any, values: Any
+) -> None:
+    schema = Schema(json.dumps({"type": "array", "items": items}), "AVRO")
+    SchemaRegistryClient({"url": registry[1]}).register_schema(f"{topic}-value", schema)
+
+    command("produce", topic, "-r", registry[1], lines=json.dumps(document, indent=2).encode())
+
+    assert [json.loads(line) for line in command("consume", topic, "-r", registry[1]).splitlines()] == values
+
+
+@pytest.mark.slow
 def test_errors_name_the_line_and_what_to_do(registry: tuple[BrokerProcess, str], command: Command) -> None:
     client = SchemaRegistryClient({"url": registry[1]})
     client.register_schema("strict-value", Schema(json.dumps(ITEM), "JSON"))
