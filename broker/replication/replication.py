@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from itertools import chain
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.event_loop.background import BackgroundTasks, Drainer
+from millstream.broker.event_loop.background import BackgroundTasks, Drainer, in_worker
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher, name_some
@@ -273,7 +273,7 @@ class Replication:
         if self._high_watermarks.is_written(offsets):
             return
         try:
-            await asyncio.to_thread(self._high_watermarks.write, offsets)
+            await in_worker(self._high_watermarks.write, offsets)
         except StorageError as error:
             if not self._checkpoint_failed:  # logged once, not at every attempt
                 logger.error("cannot write the high watermark checkpoint, retrying periodically: %s", error)
