@@ -69,6 +69,7 @@ class Mutant:
     start_clients: StartClients = start_clients
     settings: Mapping[str, str] | None = None
     rules: tuple[Callable[..., str | None], ...] = ()
+    controllers: int = 0
 
 
 def records_are_acknowledged_before_they_are_durable(patch: pytest.MonkeyPatch) -> None:
@@ -409,7 +410,8 @@ MUTANTS = (
     Mutant(diverging_logs_are_not_truncated, ("isolate", "kill", "slow_network"), 30),
     Mutant(truncation_ignores_leader_epochs, ("isolate", "kill", "slow_network"), 4),
     Mutant(every_replica_may_join_the_isr, (*CRASHES, *CHANGES_OF_LEADERS), 28),
-    Mutant(unclean_election_is_always_allowed, ("kill", "power_loss", "isolate", "slow_disk"), 279),
+    # Only a separate controller can hold an election while two brokers are away.
+    Mutant(unclean_election_is_always_allowed, ("kill", "power_loss", "isolate"), 13, controllers=1),
     Mutant(duplicate_batches_are_appended, (*CRASHES, *CHANGES_OF_LEADERS), 2),
     Mutant(coordinators_respond_before_the_commit, ("isolate",), 15),
     Mutant(metadata_is_acknowledged_before_it_is_durable, CRASHES, 4),

@@ -31,6 +31,7 @@ def test_simulation_detects_the_mutant(mutant: Mutant, monkeypatch: pytest.Monke
                 faults_max=FAULTS_MAX,
                 kinds=mutant.kinds,
                 settings=mutant.settings,
+                controllers=mutant.controllers,
             ).run()
         except AssertionError as error:
             if all(rule_of(invariant) in str(error) for invariant in mutant.rules):
