@@ -202,7 +202,7 @@ def test_record_is_lost_when_the_queue_cannot_be_used(broker: Broker, jobs: Jobs
         jobs.configure(errors_deadletterqueue_topic_name=jobs.queue)
     if problem != "it does not exist":
         create_topic(jobs.bootstrap, jobs.queue, configs=QUEUE_CONFIGS if jobs.queue.startswith("failed") else {})
-    if isinstance(broker, BrokerProcess):
+    if not isinstance(broker, PlainKafka):
         jobs.configure(errors_deadletterqueue_drop_on_error_enable="true")
     jobs.write(b"a")
     jobs.take()
