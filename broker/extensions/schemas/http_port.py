@@ -132,6 +132,8 @@ class RegistryPort:
                     return found
                 advice = _NEW_SCHEMA
             require(self._services, context, permission, SCHEMAS)
+            if permission is WRITE_TOPIC and request.is_forced:  # it overrules the compatibility level
+                require(self._services, context, ALTER_TOPIC, SCHEMAS)
         except KafkaError as error:
             return error_response(RegistryError(40301, advice + error.message))
         if request.method == "GET" and (own := server_metadata(request.path, self._services.cluster_id)) is not None:

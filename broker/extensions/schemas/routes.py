@@ -97,6 +97,11 @@ class RegistryRequest:
         return self.method in ("PUT", "DELETE") or is_registration
 
     @property
+    def is_forced(self) -> bool:
+        """Whether the request asks to skip the check of compatibility, or of an empty subject."""
+        return parse_qs(self.query, keep_blank_values=True).get("force", [""])[0].lower() == "true"
+
+    @property
     def is_fast(self) -> bool:
         """Whether the response needs no parsing of schemas."""
         return self.method == "GET" and "format=" not in self.query
@@ -278,7 +283,7 @@ def _post(call: _Call, segments: list[str]) -> Outcome:
         case ["subjects", name, "versions"]:
             subject = call.subject(name)
             requested = call.schema(subject)
-            force = call.flag("force")
+            force = call.request.is_forced
             outcome = registration.register(state, subject, requested, normalize=normalize, force=force)
             schema: StoredSchema = outcome.response
             # Return the schema in the form in which the client sent it. Clients cache this response for its inherited
@@ -297,7 +302,7 @@ def _put(call: _Call, segments: list[str]) -> Outcome:
         case ["config", *rest] if len(rest) < 2:
             return settings.set_config(call.state, call.scope(rest), call.body)
         case ["mode", *rest] if len(rest) < 2:
-            return settings.set_mode(call.state, call.scope(rest), call.body, force=call.flag("force"))
+            return settings.set_mode(call.state, call.scope(rest), call.body, force=call.request.is_forced)
     raise call.not_found()
 
 
