@@ -18,17 +18,19 @@ PARTITIONS_MAX = 100
 SKIPPED_BATCHES_MAX = 16
 
 
-def record_ages_ms(
+def waiting_records(
     client: Client, offsets: Mapping[TopicPartition, int], ends: Mapping[TopicPartition, int]
-) -> dict[TopicPartition, int]:
-    """The age of the first committed batch from each offset on. It is missing if there is none, or it is unreadable."""
-    ages = {}
+) -> dict[TopicPartition, tuple[int, int]]:
+    """The offset and the age in milliseconds of the first committed record from each offset on.
+
+    A partition is missing if it has no such record, or is unreadable."""
+    records = {}
     with suppress(ClientError):
         for key, offset in islice(offsets.items(), PARTITIONS_MAX):
             with suppress(KafkaError, ProtocolError):
                 if (header := _next_batch(client, key, offset, ends[key])) is not None:
-                    ages[key] = round(time.time() * 1000) - header.max_timestamp
-    return ages
+                    records[key] = max(offset, header.base_offset), round(time.time() * 1000) - header.max_timestamp
+    return records
 
 
 def _next_batch(client: Client, key: TopicPartition, offset: int, end: int) -> BatchHeader | None:

@@ -239,7 +239,7 @@ def _history(
     offsets = chain.from_iterable(each.values() for each in shard.offsets.of_group(group_id).values())
     unchanged = tuple(
         Unchanged(each.topic, each.partition, each.offset, now_ms - each.since_ms)
-        for each in islice(offsets, CHECKED_OFFSETS_MAX if group.members else 0)
+        for each in islice(offsets, CHECKED_OFFSETS_MAX if group.members or recent.rebalances else 0)
         if now_ms - each.since_ms >= UNCHANGED_MS_MIN
     )
     decision.reply(reply, (replace(recent, unchanged=unchanged), topics))

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
+from itertools import pairwise
 
 from millstream.broker.group_history import EVENTS_MAX, UNCHANGED_MS_MIN, Event, Recent
 from millstream.broker.text import count_text, duration_text
@@ -81,8 +82,9 @@ class GroupFacts:
     # Topics to which members subscribe, but which do not exist.
     missing_topics: Sequence[str] = ()
     name: str = ""
-    # The age of the record at the committed offset, for the `stuck_candidates`.
-    record_ages_ms: Mapping[TopicPartition, int] = field(default_factory=dict)
+    # The offset and the age in milliseconds of the next record, for the `stuck_candidates`. Transaction markers and
+    # aborted records can lie between the committed offset and that record.
+    waiting_records: Mapping[TopicPartition, tuple[int, int]] = field(default_factory=dict)
 
 
 def held_back(
@@ -123,10 +125,29 @@ def deleted_unread(
 
 def stuck_candidates(group: GroupFacts, positions: Mapping[TopicPartition, int | None]) -> dict[TopicPartition, int]:
     """The committed offsets that stay the same, although a member could read further."""
-    assigned = {key for assignment in group.assignments for key in assignment}
+    assigned = {key for assignment in group.assignments for key in assignment} or _read_between_crashes(
+        group, positions
+    )
     readable = assigned.intersection(group.lagging).difference(group.held_back, group.deleted, group.leaderless)
     unchanged = {(each.topic, each.partition): each.offset for each in group.recent.unchanged}
     return {key: offset for key, offset in unchanged.items() if key in readable and positions.get(key) == offset}
+
+
+def _read_between_crashes(group: GroupFacts, positions: Mapping[TopicPartition, int | None]) -> set[TopicPartition]:
+    """The partitions of a group whose members keep restarting, and have no assignment at this moment.
+
+    If the group has advanced meanwhile, only those topics count. It may have abandoned the others."""
+    if (restarts_ms := _restarts_ms(group.recent.rebalances)) is None:
+        return set()
+    unchanged = {(each.topic, each.partition) for each in group.recent.unchanged if each.age_ms >= restarts_ms}
+    advanced = {key[0] for key, offset in positions.items() if offset is not None and key not in unchanged}
+    return {key for key in unchanged if not advanced or key[0] in advanced}
+
+
+def _restarts_ms(rebalances: Sequence[Event]) -> int | None:
+    """The shortest recent time in which members have joined and then left `RESTARTS_MAX` times, if they have."""
+    joins = [older.age_ms for newer, older in pairwise(rebalances) if newer.is_departure and not older.is_departure]
+    return joins[RESTARTS_MAX - 1] if len(joins) >= RESTARTS_MAX else None
 
 
 def lag_causes(group: GroupFacts) -> list[Cause]:
@@ -192,10 +213,14 @@ def _of_transaction(key: TopicPartition, held: HeldBack, holder: Holder | None) 
 
 
 def _of_stuck(group: GroupFacts) -> Iterator[Cause]:
-    stuck = []
-    for topic, index, offset, age_ms in group.recent.unchanged:
-        waiting_ms = min(age_ms, group.record_ages_ms.get((topic, index), 0))
-        if _time_with_members_ms(waiting_ms, group.recent.rebalances) >= UNCHANGED_MS_MIN:
+    stuck, rebalances = [], group.recent.rebalances
+    restarts_ms = _restarts_ms(rebalances)
+    for topic, index, committed, age_ms in group.recent.unchanged:
+        offset, record_age_ms = group.waiting_records.get((topic, index), (committed, 0))
+        waiting_ms = min(age_ms, record_age_ms)
+        hangs = any(group.assignments) and _time_with_members_ms(waiting_ms, rebalances) >= UNCHANGED_MS_MIN
+        crashes = restarts_ms is not None and waiting_ms >= max(restarts_ms, UNCHANGED_MS_MIN)
+        if hangs or crashes:
             stuck.append((topic, index, offset, waiting_ms))
     if not stuck:
         return
@@ -204,7 +229,8 @@ def _of_stuck(group: GroupFacts) -> Iterator[Cause]:
     yield Cause(
         CauseKind.STUCK,
         f"The group is stuck at offset {offset} of {topic}-{index} for {duration_text(waiting_ms / 1000)}. Unless its "
-        "member commits less often, it fails at this record or one soon after it, so read its log. "
+        "member commits less often, or the record arrived long after its timestamp, the member fails at this record or "
+        "one soon after it, so read its log. "
         f"`millstream consume {topic} --partition {index} --from {offset} --max-messages 1` shows the record. To skip "
         f"it for good, stop the members, and run `millstream groups reset-offsets {shlex.quote(group.name)} "
         f"--topic {topic}:{index} --to-offset {offset + 1} --execute`.{also}",

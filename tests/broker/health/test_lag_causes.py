@@ -89,12 +89,51 @@ def test_group_is_stuck_when_members_have_left_a_record_waiting(record_s, events
     events = tuple(Event(1000 * abs(each), "", is_departure=each < 0) for each in events_s)
     recent = Recent(events, unchanged=(Unchanged(*TWO, 7, 3_600_000),))
 
-    causes = lag_causes(replace(BUSY, recent=recent, name="my group", record_ages_ms={TWO: 1000 * record_s}))
+    causes = lag_causes(replace(BUSY, recent=recent, name="my group", waiting_records={TWO: (7, 1000 * record_s)}))
 
     assert [each.kind for each in causes] == ["stuck"] * is_stuck
     for cause in causes:
         assert "at offset 7 of orders-1 for 5 min" in cause.text
         assert "reset-offsets 'my group' --topic orders:1 --to-offset 8" in cause.text
+
+
+CRASHES_S = [-2, 3, -8, 9, -14, 15]
+
+
+def stuck_texts(events_s, *, record_s=300, assignments=(), advanced=()):
+    """The causes `stuck` of a group that has stayed at offset 7 of ONE, where a marker precedes the next record."""
+    events = tuple(Event(1000 * abs(each), "", is_departure=each < 0) for each in events_s)
+    recent = Recent(events, unchanged=(Unchanged(*ONE, 7, 3_600_000),))
+    group = replace(BUSY, assignments=assignments, lagging=[ONE], recent=recent)
+    candidates = stuck_candidates(group, {ONE: 7, **dict.fromkeys(advanced, 50)})
+    causes = lag_causes(replace(group, waiting_records=dict.fromkeys(candidates, (8, 1000 * record_s))))
+    return [each.text for each in causes if each.kind == "stuck"]
+
+
+@pytest.mark.parametrize(
+    "given",
+    [{}, {"assignments": [[]]}, {"assignments": [[ONE]]}, {"advanced": [TWO]}],
+    ids=["between two runs", "joining", "running", "another partition advances"],
+)
+def test_group_is_stuck_when_its_member_crashes_at_each_start(given):
+    [text] = stuck_texts(CRASHES_S, **given)
+
+    assert "at offset 8 of orders-0 for 5 min" in text
+
+
+@pytest.mark.parametrize(
+    ("events_s", "given"),
+    [
+        pytest.param([-200, 900], {}, id="stopped"),
+        pytest.param([-200, -201, -202, -203, 900, 901, 902, 903], {}, id="four members stopped"),
+        pytest.param(CRASHES_S[:4], {}, id="two runs"),
+        pytest.param(CRASHES_S, {"record_s": 60}, id="new record"),
+        pytest.param([-290, 295, -590, 595, -890, 895], {"record_s": 280}, id="job that ran before the record"),
+        pytest.param(CRASHES_S, {"advanced": [("payments", 0)]}, id="job that reads another topic"),
+    ],
+)
+def test_group_without_members_is_not_stuck_unless_they_keep_failing(events_s, given):
+    assert stuck_texts(events_s, **given) == []
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 
-from millstream.broker.client.record_ages import record_ages_ms
+from millstream.broker.client.record_ages import waiting_records
 from millstream.broker.extensions.console.gateway.nodes import ask_nodes
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.groups.group_members import GroupMembers
@@ -97,8 +97,8 @@ async def group_causes(
     if waiting:
         # A quota can refuse the reading.
         with closing(visitor.blocking_client(READ_TIMEOUT_S)) as client, suppress(HttpError):
-            ages_ms = await on_own_thread(lambda: record_ages_ms(client, waiting, lagging_ends))
-            facts = replace(facts, record_ages_ms=ages_ms)
+            records = await on_own_thread(lambda: waiting_records(client, waiting, lagging_ends))
+            facts = replace(facts, waiting_records=records)
     return GroupCauses(lag_causes(facts), recent.rebalances, recent.timeouts)
 
 

@@ -12,7 +12,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import GroupDescription, existing_partitions, missing_topics
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
-from millstream.broker.client.record_ages import record_ages_ms
+from millstream.broker.client.record_ages import waiting_records
 from millstream.broker.client.share_groups import share_offsets
 from millstream.broker.client.transactions import describe_transaction, list_transactions, open_transactions
 from millstream.broker.group_history import Recent
@@ -83,7 +83,7 @@ def explain(
         missing_topics=missing_topics(client, group.subscribed - {topic for topic, _ in has_leader}),
         name=group.group,
     )
-    facts = replace(facts, record_ages_ms=record_ages_ms(client, stuck_candidates(facts, positions), ends))
+    facts = replace(facts, waiting_records=waiting_records(client, stuck_candidates(facts, positions), ends))
     return Explanation(lag_causes(facts), group.recent, bool(lagging))
 
 

@@ -43,13 +43,16 @@ def test_stuck_record_is_named_with_commands_that_show_and_skip_it(capfd):
     then_ms = round(time.time() * 1000) - 600_000
     with millstream.Cluster(settings={"admin.port": 0}) as cluster:
         cluster.create_topic("orders", partitions=3)
-        old = [{"value": value, "partition": 0, "timestamp": then_ms} for value in (b"good", b"poison", b"next")]
-        deliver(producer(cluster.bootstrap), "orders", [*old, {"value": b"just written", "partition": 1}])
+        good, *old = [{"value": each, "partition": 0, "timestamp": then_ms} for each in (b"good", b"poison", b"next")]
         aborting = producer(cluster.bootstrap, transactional_id="aborting")
         aborting.init_transactions(DEADLINE_S)
         aborting.begin_transaction()
+        deliver(aborting, "orders", [good])
+        aborting.commit_transaction(DEADLINE_S)  # the group will commit the offset of this marker
+        aborting.begin_transaction()
         deliver(aborting, "orders", [{"value": b"aborted", "partition": 2, "timestamp": then_ms}])
         aborting.abort_transaction(DEADLINE_S)
+        deliver(producer(cluster.bootstrap), "orders", [*old, {"value": b"just written", "partition": 1}])
         with closing(consumer(cluster.bootstrap, group_id="billing")) as member:
             member.committed([TopicPartition("orders", 0)], DEADLINE_S)  # creates the topic of the offsets
             commit_long_ago(cluster.bootstrap, [1, 0, 0], then_ms)
@@ -65,9 +68,9 @@ def test_stuck_record_is_named_with_commands_that_show_and_skip_it(capfd):
             cluster.expire_session("billing")
 
         for each in (cause, shown):
-            assert (each["kind"], "offset 1 of orders-0 for 10 min" in each["text"]) == ("stuck", True)
+            assert (each["kind"], "offset 2 of orders-0 for 10 min" in each["text"]) == ("stuck", True)
             assert "also stuck" not in each["text"]
         show, skip = (shlex.split(each) for each in re.findall("`millstream (.*?)`", cause["text"]))
         assert output_of(*show) == "poison\n"
         output_of(*skip)
-        assert [each["committed"] for each in described()["offsets"]] == [2, 0, 0]
+        assert [each["committed"] for each in described()["offsets"]] == [3, 0, 0]
