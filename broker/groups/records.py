@@ -12,7 +12,7 @@ It reads all versions. `common/records.py` has the other key types.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import lru_cache
 from struct import Struct
 from typing import TypeAlias
@@ -67,7 +67,7 @@ class CommittedOffset(msgspec.Struct, gc=False):
     expire_timestamp_ms: int = NO_EXPIRY
     topic_id: bytes = ZERO_UUID
     record_offset: int = -1
-    since_ms: int = field(default=0, compare=False)
+    since_ms: int = 0
 
 
 @dataclass(frozen=True, slots=True)
