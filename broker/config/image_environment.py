@@ -21,6 +21,7 @@ Bitnami's well-known default passwords are not used: a listener without users st
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -33,7 +34,8 @@ from millstream.broker.text_files import TextFileError, read_text_file
 
 SECRETS_DIRECTORY = "/etc/kafka/secrets"
 BITNAMI_CERTIFICATES = ("/opt/bitnami/kafka/config/certs", "/bitnami/kafka/config/certs")
-_JAAS_OPTION = "-Djava.security.auth.login.config="
+# Java also accepts a second equals sign, and a URL.
+_JAAS_OPTION = re.compile(r"-Djava\.security\.auth\.login\.config==?(?:file:(?://(?=/))?)?(.*)")
 # Bitnami's image writes this file from its variables. Here these become settings, so the file may be missing.
 _BITNAMI_JAAS_FILE = "/opt/bitnami/kafka/config/kafka_jaas.conf"
 _MODULE_CLASSES = {
@@ -143,7 +145,7 @@ def jaas_file_of(environ: Mapping[str, str]) -> tuple[str, Mapping[str, Sequence
         options = shlex.split(environ.get("KAFKA_OPTS", ""))
     except ValueError:
         raise ConfigError("KAFKA_OPTS: a quotation mark does not end", key=None) from None
-    paths = [each.removeprefix(_JAAS_OPTION) for each in options if each.startswith(_JAAS_OPTION)]
+    paths = [found[1] for each in options if (found := _JAAS_OPTION.fullmatch(each))]
     if not paths or (paths[-1] == _BITNAMI_JAAS_FILE and not os.path.lexists(paths[-1])):
         return "", {}
     return paths[-1], parse_jaas_file(_read("KAFKA_OPTS", paths[-1]), origin=paths[-1])

@@ -127,6 +127,8 @@ def parse_jaas_file(text: str, *, origin: str) -> Mapping[str, Sequence[str]]:
             statement += " "
         elif token == "{":
             name, statement, in_section = statement.strip().strip('"'), "", True
+            if name.startswith("#"):
+                raise _invalid_file(origin, text, position, "a comment before this line must begin with //, not #")
             if not name or " " in name or name in sections:
                 raise _invalid_file(origin, text, position, "each section needs a name of its own")
             sections[name] = []

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import os
+import re
 import ssl
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -64,6 +65,7 @@ _SAME_IN_LIBRDKAFKA = (
 _UNSUPPORTED_WITH_TLS = ("ssl.crl.location", "ssl.engine.location")
 _UNSUPPORTED_WITH_KERBEROS = ("sasl.kerberos.keytab", "sasl.kerberos.principal")
 _LOGINS_AND_STORES = ("sasl.jaas.config", "sasl.username", "ssl.keystore.", "ssl.truststore.", *_LIBRDKAFKA_FILES)
+_SYSTEM_PROPERTY = re.compile(r"\$\{.*\}")
 
 
 def read_client_config(path: str) -> ClientSecurity:
@@ -211,7 +213,7 @@ def client_settings(
     if protocol.endswith("SSL"):
         _refuse(settings, _UNSUPPORTED_WITH_TLS, origin, "remove it")
         _read_own_certificate(settings, origin)
-    if protocol.startswith("SASL_") and not settings.keys() & {"sasl.jaas.config", "sasl.username"}:
+    if protocol.startswith("SASL_") and not settings.keys() & {"sasl.jaas.config", "sasl.username", "sasl.password"}:
         settings |= _login_in_jaas_file(settings.get("sasl.mechanism", "GSSAPI"))
     return settings
 
@@ -229,8 +231,14 @@ def _login_in_jaas_file(mechanism: str) -> dict[str, str]:
     """The login that Kafka's tools find in the section KafkaClient of the JAAS file in KAFKA_OPTS, if any."""
     path, sections = jaas_file_of(os.environ)
     modules = sections.get("KafkaClient", ())
-    fitting = [text for text in modules if parse_jaas(path, text).kind == MECHANISMS.get(mechanism)]
-    return {"sasl.jaas.config": (fitting or modules)[0]} if modules else {}
+    if not modules:
+        return {}
+    text = next((each for each in modules if parse_jaas(path, each).kind == MECHANISMS.get(mechanism)), modules[0])
+    for name, value in parse_jaas(path, text).options.items():
+        if _SYSTEM_PROPERTY.search(value):
+            advice = "write the value itself, or use sasl.jaas.config with config.providers"
+            raise ConfigError(f"{path}: {name} has ${{...}}, which only Java can fill: {advice}", key=None)
+    return {"sasl.jaas.config": text}
 
 
 def _refuse(settings: Mapping[str, str], keys: tuple[str, ...], origin: str, advice: str) -> None:

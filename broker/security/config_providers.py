@@ -39,14 +39,15 @@ def _value(settings: Mapping[str, str], placeholder: re.Match[str]) -> str:
     name, path, key = placeholder.groups("")
     prefix = f"config.providers.{name}."
     if name not in _items(settings.get("config.providers", "")):
-        if name in _USUAL_NAMES:
+        if name in _USUAL_NAMES or f"{prefix}class" in settings:
             raise ConfigError(f"${{{name}:...}} needs {name} in config.providers, and {prefix}class", key=None)
         return placeholder[0]
     provider = _PROVIDERS.get(settings.get(f"{prefix}class", "").strip())
     if provider is None:
         raise ConfigError(f"{prefix}class must be one of {', '.join(_PROVIDERS)}", key=None)
     parameters = {each.removeprefix(f"{prefix}param."): value for each, value in settings.items()}
-    return provider(parameters, path, key)
+    # Editors and `echo` end a file with a line break, which would become a part of a quoted password.
+    return provider(parameters, path, key).rstrip("\r\n")
 
 
 def _variable(parameters: Mapping[str, str], path: str, name: str) -> str:

@@ -132,7 +132,7 @@ def client_context(settings: SecuritySettings) -> ssl.SSLContext:
 
 
 def _set_versions(context: ssl.SSLContext, settings: SecuritySettings) -> None:
-    versions = [_VERSIONS[name] for name in settings.ssl_enabled_protocols if name in _VERSIONS]
+    versions = [_VERSIONS[name] for name in settings.ssl_enabled_protocols or _VERSIONS if name in _VERSIONS]
     if not versions:
         raise ConfigError(f"ssl.enabled.protocols needs {' or '.join(_VERSIONS)}", key="ssl.enabled.protocols")
     context.minimum_version, context.maximum_version = min(versions), max(versions)

@@ -30,7 +30,7 @@ def test_jaas_file_has_the_modules_of_each_section():
         ('KafkaServer {\n a required password="secret;\n};', "line 2: a quotation mark or comment does not end"),
         ("KafkaServer {\n a required password=secret\n};", "line 3: a semicolon is missing before }"),
         ("KafkaServer {\n a required password=secret;\n", "line 3: a section does not end with };"),
-        ("# users\nKafkaServer { a required password=secret; };", "line 2: each section needs a name of its own"),
+        ("# users\nKafkaServer { a required; };", "line 2: a comment before this line must begin with //, not #"),
         ("{ a required password=secret; };", "line 1: each section needs a name of its own"),
     ],
 )

@@ -106,6 +106,12 @@ def test_versions_before_tls_1_2_are_accepted_in_the_list_but_never_used(tmp_pat
         client_context(settings_of({"ssl.enabled.protocols": "TLSv1.1,TLSv1"}))
 
 
+def test_empty_list_of_tls_versions_means_the_default():
+    context = client_context(settings_of({"ssl.enabled.protocols": ""}))
+
+    assert (context.minimum_version, context.maximum_version) == (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3)
+
+
 def test_certificate_of_another_host_is_accepted_only_without_identification(tmp_path):
     with pytest.raises(ssl.SSLCertVerificationError):
         handshake(tmp_path, "other", {})

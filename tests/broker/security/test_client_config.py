@@ -145,6 +145,7 @@ def test_placeholder_is_filled_by_its_provider(password_from, text, limit):
     ("text", "settings", "cause"),
     [
         ("${env:SHOP_PASSWORD}", {}, "needs env in config.providers"),
+        ("${secrets:shop.properties:password}", PROVIDERS | {"config.providers": "env"}, "needs secrets in"),
         ("${env:OTHER}", PROVIDERS, "OTHER is not set"),
         ("${env:OTHER:open-sesame}", PROVIDERS, "no default"),
         ("${env:SHOP_PASSWORD}", PROVIDERS | {"config.providers.env.param.allowlist.pattern": "SHOP"}, "not allow"),
@@ -160,6 +161,10 @@ def test_placeholder_without_a_value_is_never_sent_as_the_password(password_from
         password_from(text, settings)
 
     assert "sasl.password" in str(refused.value) and "open-sesame" not in str(refused.value)
+
+
+def test_line_break_at_the_end_of_a_secret_is_no_part_of_a_quoted_password(password_from):
+    assert password_from('"${dir:.:password}"', PROVIDERS) == '"open-sesame"'
 
 
 @pytest.mark.parametrize("text", ["a${b}", "${x:y}z", "${env"])
@@ -183,6 +188,32 @@ def test_login_comes_from_the_jaas_file_unless_the_settings_have_one(tmp_path, m
     assert user({"sasl.mechanism": "SCRAM-SHA-512"}) == "scram"
     assert user({"sasl.jaas.config": LOGIN.partition("=")[2]}) == "a"
     assert user({"sasl.username": "own", "sasl.password": "x"}) == "own"
+
+
+@pytest.fixture
+def with_jaas_file(tmp_path, monkeypatch):
+    def read(password, prefix="", settings=PLAIN):
+        module = "org.apache.kafka.common.security.plain.PlainLoginModule"
+        (tmp_path / "jaas.conf").write_text(f'KafkaClient {{ {module} required username="a" password="{password}"; }};')
+        monkeypatch.setenv("KAFKA_OPTS", f"-Djava.security.auth.login.config={prefix}{tmp_path}/jaas.conf")
+        return client_security(client_settings(None, settings), "")
+
+    return read
+
+
+@pytest.mark.parametrize("prefix", ["=", "file:", "file://"])
+def test_jaas_file_can_be_named_in_javas_other_ways(with_jaas_file, prefix):
+    assert with_jaas_file("a$b${c", prefix).user == "a"
+
+
+def test_system_property_in_the_jaas_file_is_never_sent_as_the_password(with_jaas_file):
+    with pytest.raises(ConfigError, match=r"jaas\.conf: password has \$\{\.\.\.\}, which only Java"):
+        with_jaas_file("${shop.password}")
+
+
+def test_password_in_the_settings_is_not_overruled_by_the_jaas_file(with_jaas_file):
+    with pytest.raises(ConfigError, match="set both"):
+        with_jaas_file("x", settings=PLAIN | {"sasl.password": "own"})
 
 
 def test_missing_password_is_asked_for_by_the_key_that_fits_the_user():
