@@ -8,6 +8,7 @@ with that version again.
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -15,6 +16,7 @@ from urllib.parse import quote
 
 from millstream.broker.client.registry import RegistryClient
 from millstream.broker.client.schema_checks import Conflict
+from millstream.broker.client.schema_files import unwrapped
 from millstream.broker.extensions.schemas.avro.compatibility import AvroProblem, avro_problems
 from millstream.broker.extensions.schemas.avro.schema import AvroType, parse_avro
 from millstream.broker.extensions.schemas.values.registry_lookups import asking, result_of
@@ -85,6 +87,12 @@ async def load_explanation(
 
     def explain() -> list[str]:
         reasons = _reasons(loaded[0], loaded[1], conflict.level or "") if loaded else []
+        if loaded and loaded[0].kind == "JSON" and unwrapped(loaded[0].text):
+            reasons = [
+                "That version is a registry's request or response, and not the schema inside it. Delete it with "
+                f"`millstream schemas delete {shlex.quote(subject)} --version {conflict.version}`. If this error stops "
+                "a node, first start the node without setup.file"
+            ]
         shown = reasons[:REASONS_MAX] or [f"The registry says: {each}" for each in conflict.messages]
         if len(reasons) > REASONS_MAX:
             shown.append(f"{len(reasons) - REASONS_MAX:,} more reasons are not shown")

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 
 import pytest
-from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 
@@ -114,6 +114,19 @@ def test_patterns_have_one_time_limit_for_a_file_of_first_records(apply, cluster
     text = f"topics: {{{topic}: {{records: r.txt}}}}\nschemas: {{{topic}-value: {{file: slow.json, type: JSON}}}}"
 
     assert "takes too long" in apply(cluster, text, code=2).err
+
+
+def test_refusal_says_how_to_replace_a_version_that_is_a_wrapper(apply, cluster, registry, topic):
+    wrapper = json.dumps({"schemaType": "JSON", "schema": '{"type":"integer"}'})
+    Path("request.json").write_text(wrapper)
+    registry.register_schema(f"{topic}-value", Schema(wrapper, "JSON"))
+    text = f"schemas: {{{topic}-value: {{file: request.json, type: json}}}}\n"
+
+    said = apply(cluster, text, code=2).err
+    assert f"`millstream schemas delete {topic}-value --version 1`" in said and "without setup.file" in said
+
+    registry.delete_version(f"{topic}-value", 1)
+    apply(cluster, text)
 
 
 def test_schema_in_a_wrapper_is_registered_and_checks_the_first_records(apply, cluster, registry, topic):
