@@ -12,13 +12,14 @@ from urllib.parse import unquote, urlsplit
 
 from millstream.broker.client.connection import CONNECT_TIMEOUT_S
 from millstream.broker.client.errors import ClientError, InvalidArgument
+from millstream.broker.client.registry_answers import wrong_form
 from millstream.broker.hosts import host_text
 
 RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 # The compatibility levels as users write them. A registry has them in capitals.
 LEVELS = ("none", *(level + suffix for level in ("backward", "forward", "full") for suffix in ("", "_transitive")))
 
-_NEXT_URL = re.compile(r",\s*(?=https?://)")
+_NEXT_URL = re.compile(r",\s*(?=https?://)", re.I)
 _SCHEME = re.compile(r"(?:\w+://)?")
 _PATH_OF_ALL_REGISTRIES = "/subjects?limit=1"
 _REGISTRATION = re.compile(r"/subjects/[^/]+/versions")
@@ -83,7 +84,7 @@ class _Node:
         self._tls = tls
         self._headers = {"Accept": "application/json"}
         if login:
-            self._headers["Authorization"] = f"Basic {b64encode(login.encode()).decode()}"
+            self._headers["Authorization"] = f"Basic {b64encode(login.encode(errors='surrogateescape')).decode()}"
         self.address = f"{parts.scheme}://{host_text(host)}" + (f":{port}" if port else "")
 
     def ask(self, method: str, path: str, body: Any) -> Any:
@@ -139,7 +140,12 @@ def read_answer(
     is_write = method == "PUT" or (method == "POST" and _REGISTRATION.match(path))
     if status == HTTPStatus.NOT_FOUND and has_code and not is_write:
         return None
-    if status == HTTPStatus.OK and found is not None:
+    if status == HTTPStatus.OK:
+        if problem := "It sends no JSON data" if found is None else wrong_form(method, path, found):
+            request = f"{method} {path.partition('?')[0]}"
+            raise RegistryRefused(
+                f"{address} does not answer {request} like a schema registry. {problem}. Check the address", status
+            )
         return found
     reason, code = "", status
     if isinstance(found, dict):

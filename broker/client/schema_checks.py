@@ -44,6 +44,11 @@ def find_conflict(registry: RegistryClient, subject: str, request: Mapping[str, 
             raise ClientError(f"the schema registry at {registry.address} cannot check this schema")
         if result.get("is_compatible") is not True:
             return Conflict(_messages(result), version, level)
+    if level is None and len(versions) > 1:
+        raise ClientError(
+            f"the schema is compatible with the latest version of {subject}, but the schema registry at "
+            f"{registry.address} does not tell this user the compatibility level, so earlier versions may refuse it"
+        )
     return None
 
 

@@ -200,7 +200,7 @@ def test_health_and_urls_reach_the_host(text, monkeypatch):
     with serving(*[answer(b'{"access_token": "a", "expires_in": 60}')] * 4, host=bound) as server:
         url = f"http://{host_and_port(parse_host(text), server.server_port)}"
         assert health.check(text, server.server_port) == health.HEALTHY
-        assert _Node(url, 30, None, "").ask("GET", "/subjects", None)
+        assert _Node(url, 30, None, "").ask("GET", "/", None)
         assert asyncio.run(Worker(url).read("/", dict, 30))
         assert TokenSource(url, {"clientId": "a", "clientSecret": "b"}).token() == "a"
 

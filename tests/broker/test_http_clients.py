@@ -111,8 +111,8 @@ def test_certificate_of_the_server_is_checked():
     authority.configure_trust(trusting)
     with serving(answer(b"[1]"), tls=own) as server:
         with pytest.raises(ClientError, match=r"does not answer: \[SSL: CERTIFICATE_VERIFY_FAILED"):
-            RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=None).get("/subjects")
-        assert RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=trusting).get("/subjects") == [1]
+            RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=None).get("/subjects/a/versions")
+        assert RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=trusting).get("/subjects/a/versions") == [1]
 
 
 @pytest.mark.parametrize("checks_name", [True, False])
@@ -197,7 +197,7 @@ def test_refusal_of_an_identity_provider_has_its_status_when_it_has_no_reason():
 
 def test_answer_with_too_many_levels_is_invalid():
     with serving(*[answer(b"[" * 30_000)] * 2) as server:
-        with pytest.raises(RegistryRefused, match="status 200"):
+        with pytest.raises(RegistryRefused, match="sends no JSON data"):
             RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=None, login="alice:secret").get("/subjects")
         with pytest.raises(LoginFailed, match="no valid answer"):
             TokenSource(server.url, LOGIN).token()
@@ -272,7 +272,7 @@ def test_login_of_the_proxy_is_sent_to_it_and_never_shown(monkeypatch):
 def test_registry_and_control_port_are_asked_without_the_proxy(monkeypatch):
     with serving() as proxy, serving(answer(b"[1]"), answer(b"[2]")) as server:
         monkeypatch.setenv("http_proxy", proxy.url)
-        assert RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=None).get("/subjects") == [1]
+        assert RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=None).get("/subjects/a/versions") == [1]
         assert call_node(server.url, "POST", "/faults", {}) == [2]
         assert not proxy.requests
 
@@ -322,7 +322,7 @@ def test_registry_stays_with_the_first_node_of_a_list_that_answers():
         urls = f"{broken.url}, {server.url}".replace("//", "//a:b,c@")
         registry = RegistryClient(urls, timeout_s=TIMEOUT_S, tls=None)
 
-        assert [registry.get("/subjects"), registry.get("/subjects")] == [[1], [2]]
+        assert [registry.get("/subjects/a/versions") for _ in range(2)] == [[1], [2]]
 
     assert len(broken.requests) == 1
     assert server.requests[0].headers["Authorization"] == "Basic YTpiLGM="

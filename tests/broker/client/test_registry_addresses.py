@@ -5,7 +5,7 @@ import pytest
 from millstream.broker.client.registry import RegistryClient, split_addresses
 
 
-@pytest.mark.parametrize("password", ["a/b+c", "12/x", "a?b#c", "a@b", "1,a/b", "a://b", "a:b", "[a", "100%"])
+@pytest.mark.parametrize("password", ["a/b+c", "12/x", "a?b#c", "a@b", "1,a/b", "a://b", "a:b", "[a", "100%", "\udcff"])
 def test_password_needs_no_escapes(password):
     url = f"https://alice:{password}@one:8081/apis, https://bob:{password}@two"
 
@@ -19,6 +19,7 @@ def test_password_needs_no_escapes(password):
         ("http://a%40b:c%2Fd@one", [("http://one", "a@b:c/d")]),
         ("alice:a/b@one:8081,two:8081,", [("one:8081", "alice:a/b"), ("two:8081", "")]),
         ("http://token@[::1]:8081", [("http://[::1]:8081", "token:")]),
+        ("HTTP://a:b@one,HTTP://c:d@two", [("HTTP://one", "a:b"), ("HTTP://two", "c:d")]),
         ("", [("", "")]),
     ],
 )

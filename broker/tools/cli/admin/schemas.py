@@ -278,7 +278,11 @@ def delete(
     if deleted is None:
         raise _not_found(registry, subject, version)
     versions = [version] if version else deleted
-    is_kept = not set(versions).isdisjoint(registry.get(f"/subjects/{_quoted(subject)}/versions?deleted=true") or ())
+    try:
+        kept = registry.get(f"/subjects/{_quoted(subject)}/versions?deleted=true") or ()
+    except ClientError as error:
+        raise ClientError(f"the deletion was accepted, but whether it is permanent is not known: {error}") from None
+    is_kept = not set(versions).isdisjoint(kept)
     if permanent and is_kept:
         raise ClientError(f"the schema registry has deleted the schemas of {subject}, but not permanently")
     permanent = not is_kept

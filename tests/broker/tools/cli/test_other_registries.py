@@ -1,4 +1,4 @@
-"""`millstream schemas` with registries that check one version at a time, or have no soft deletion."""
+"""`millstream schemas` with registries that check one version at a time, have no soft deletion, or answer wrongly."""
 
 import io
 import json
@@ -29,11 +29,14 @@ class Handler(BaseHTTPRequestHandler):
                 registry("DELETE", f"{path}?permanent=true")
         except RegistryError as error:
             status, found = error.status, {"error_code": error.code}
+        for pattern, answer in self.server.answers.items():
+            if re.fullmatch(pattern, f"{self.command} {path}"):
+                status, found = answer
         self.send_response(status)
         self.end_headers()
         self.wfile.write(json.dumps(found).encode())
 
-    do_GET = do_POST = do_DELETE = answer
+    do_GET = do_POST = do_PUT = do_DELETE = answer
 
     def log_message(self, *parts):
         pass
@@ -46,7 +49,7 @@ def order(**fields):
 @pytest.fixture
 def server():
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        server.registry, server.maker = Registry(), "apicurio"
+        server.registry, server.maker, server.answers = Registry(), "apicurio", {}
         server.registry.register("orders", order(id="long"))
         threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
         yield server
@@ -96,3 +99,48 @@ def test_deletion_needs_a_confirmation_where_it_can_be_final(server, schemas, mo
 
     assert schemas("delete", "orders")[0] == code
     assert server.registry.state.subjects
+
+
+@pytest.mark.parametrize(
+    ("command", "asked", "answer"),
+    [
+        ("list", "GET /subjects", [1, None]),
+        ("list", "GET /subjects", {"status": "ok"}),
+        ("list", "GET /subjects", None),
+        ("describe orders", "GET /subjects/orders/versions/latest", {"id": 1, "version": 1, "schema": {}}),
+        ("check orders a.avsc", "GET /subjects/orders/versions", 1),
+        ("check orders a.avsc", "POST /compatibility/subjects/orders/versions", {}),
+        ("create orders a.avsc", "POST /subjects/orders/versions", []),
+        ("alter orders --compatibility full", "PUT /config/orders", "ok"),
+        ("delete orders --yes", "DELETE /subjects/orders", 1),
+    ],
+)
+def test_answer_of_another_form_is_one_clear_error(server, schemas, tmp_path, monkeypatch, command, asked, answer):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "a.avsc").write_text(json.dumps(order(id="long")))
+    server.answers = {rf"{asked}(\?.*)?": (200, answer)}
+
+    code, said = schemas(*command.split())
+
+    assert (code, len(said.splitlines())) == (1, 1)
+    assert f"does not answer {asked} like a schema registry" in said
+
+
+@pytest.mark.parametrize(("has_earlier_version", "code"), [(False, 0), (True, 1)])
+def test_check_passes_without_the_level_only_if_it_cannot_matter(server, schemas, tmp_path, has_earlier_version, code):
+    if has_earlier_version:
+        server.registry.register("orders", order())
+    server.answers = {"GET /config.*": (403, {})}
+    (tmp_path / "a.avsc").write_text(json.dumps(order()))
+
+    found, said = schemas("check", "orders", tmp_path / "a.avsc")
+
+    assert (found, "earlier versions may refuse it" in said) == (code, bool(code))
+
+
+def test_deletion_is_reported_to_a_user_who_may_not_read(server, schemas):
+    server.answers = {"GET .*": (403, {})}
+
+    code, said = schemas("delete", "orders", "--yes")
+
+    assert (code, "the deletion was accepted" in said) == (1, True)
