@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import socket
 from collections import Counter
 from contextlib import closing
 
@@ -81,6 +82,20 @@ def test_every_excuse_names_a_cell_and_no_lost_skipped_or_repeated_record():
     for bug in KNOWN_BUGS:
         assert bug.client in CLIENTS and bug.event in EVENTS, bug
         assert re.match(r"[^|]*(ended|stalled|looped)", bug.symptom), bug
+
+
+def test_proxy_resets_and_then_refuses_clients_of_a_node_that_has_stopped_listening():
+    [port] = free_ports(1)
+    with closing(RequestCounter()) as proxy, socket.create_server(("127.0.0.1", 0)) as listener:
+        proxy.follow(listener.getsockname()[1], port=port)
+        with listener.accept()[0]:  # the proxy's probe stays open
+            wait_until(lambda: proxy.open_ports)
+            listener.close()
+
+            with pytest.raises(ConnectionResetError), socket.create_connection(("127.0.0.1", port)) as client:
+                client.recv(1)
+
+            assert not proxy.open_ports
 
 
 def test_only_many_requests_without_a_pause_count_as_a_loop(broker):

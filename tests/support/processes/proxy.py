@@ -9,6 +9,7 @@ from __future__ import annotations
 import queue
 import re
 import socket
+import struct
 import threading
 from contextlib import contextmanager, suppress
 from itertools import count
@@ -41,6 +42,8 @@ class Proxy:
         self._sockets, self._numbers = set(), count(1)
         self._rules, self._rules_changed = [], threading.Condition()
         self._closed = threading.Event()
+        # The ports of `follow`, by the port of their node.
+        self._following = {}
 
     def on_request(self, connection, request):
         """Later requests of the connection wait until this returns. An OSError closes the connection."""
@@ -69,6 +72,7 @@ class Proxy:
                     probe.recv(1)  # until the node goes away
             self._refuse(port)
 
+        self._following[target_port] = port
         _start_thread(watch)
 
     def close(self):
@@ -156,7 +160,7 @@ class Proxy:
                     sender = int(found[1])
             flow = Flow(sender, node_id, target_port, next(self._numbers))
             self.wait_until_open(flow)
-            node = socket.create_connection((HOST, target_port))
+            node = self._connect(client, target_port)
             with self._owning(node) as responses:
                 connection = Connection(self, flow, client, node)
                 responding = _start_thread(connection.pass_responses, responses)
@@ -167,6 +171,17 @@ class Proxy:
                 finally:
                     connection.end(node)
                     responding.join()
+
+    def _connect(self, client, target_port):
+        try:
+            return socket.create_connection((HOST, target_port))
+        except ConnectionRefusedError:
+            # A stopping node keeps the probe of `follow` for a while. Its host would reset this client, and not
+            # close it, which some clients take for a wrong security protocol.
+            if port := self._following.get(target_port):
+                self._refuse(port)
+                client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            raise
 
 
 class Connection:
