@@ -57,6 +57,8 @@ def main() -> int:
     cluster = TableCluster(directory, KafkaProcess if arguments.kafka else BrokerProcess)
     for node in cluster.nodes.values():
         node.command = arguments.command
+        if arguments.kafka:
+            node.settings["min.insync.replicas"] = "2"  # Millstream's default for three replicas
     with cluster:
         for event in arguments.events * arguments.rounds:
             for cell in run_event(cluster, EVENTS[event], clients, patience_s=arguments.patience):

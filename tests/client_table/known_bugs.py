@@ -54,7 +54,9 @@ KNOWN_BUGS = (
     KnownBug("platformatic", "paused-node", "rack-consumer stalled", OTHER_EVENT),
     KnownBug("platformatic", "cut-off-node", "rack-consumer stalled", SAME_CELL),
     KnownBug("platformatic", "lagging-follower", "rack-consumer stalled", OTHER_EVENT),
+    # It sends the leader epoch of its last records. The follower fences that, and the leader refers it back.
     KnownBug("platformatic", "reassignment", "rack-consumer stalled", SAME_CELL),
+    KnownBug("platformatic", "restart-of-all", "rack-consumer stalled: after", SAME_CELL),
     # This client keeps asking the leader from its first metadata, even after another node has replaced it.
     KnownBug("rskafka", "paused-node", "late-.* stalled", OTHER_EVENT),
     KnownBug("rskafka", "cut-off-node", "late-.* stalled", OTHER_EVENT),
@@ -108,6 +110,10 @@ KNOWN_BUGS = (
     # The coordinator has moved between JoinGroup and SyncGroup. Kafka shows this when a proxy delays the SyncGroup.
     KnownBug("franz-go", "reassignment", "late-.*consumer ended: unable to join .*UNKNOWN_MEMBER_ID", SAME_CELL),
     KnownBug("kcat", "restart-of-all", "ended: .*All broker connections are down", SAME_CELL),
+    # A node stops before its first response on a new connection. Kafka shows this when a proxy delays ApiVersions.
+    KnownBug("franz-go", "restart-of-all", "consumer ended: broker closed the connection immediately", SAME_CELL),
+    # The node that stopped last leads alone, until a follower is in sync again. The client does not retry.
+    KnownBug("rskafka", "restart-of-all", "producer ended: .*NotEnoughReplicas", SAME_CELL),
 )
 
 
