@@ -54,6 +54,7 @@ KNOWN_BUGS = (
     KnownBug("platformatic", "paused-node", "rack-consumer stalled", OTHER_EVENT),
     KnownBug("platformatic", "cut-off-node", "rack-consumer stalled", SAME_CELL),
     KnownBug("platformatic", "lagging-follower", "rack-consumer stalled", OTHER_EVENT),
+    KnownBug("platformatic", "failed-replica", "quiet-rack-consumer stalled: after", OTHER_EVENT),
     # It sends the leader epoch of its last records. The follower fences that, and the leader refers it back.
     KnownBug("platformatic", "reassignment", "rack-consumer stalled", SAME_CELL),
     KnownBug("platformatic", "restart-of-all", "rack-consumer stalled: after", SAME_CELL),
