@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
 from client_table.clients import KINDS, Client
-from client_table.known_bugs import KNOWN_BUGS, KnownBug, known_bug
+from client_table.known_bugs import ANY_EVENT, KNOWN_BUGS, KnownBug, known_bug
 from client_table.process import ProgramProcess
 from millstream.protocol import TopicPartition
 
@@ -191,6 +191,6 @@ class Cell:
 
 def unused_excuses(cells: Collection[Cell]) -> list[KnownBug]:
     """The known bugs of these cells that have not happened."""
-    tried = {(cell.client.name, cell.event) for cell in cells}
+    tried = {(cell.client.name, event) for cell in cells for event in (cell.event, ANY_EVENT)}
     used = {bug for cell in cells for bug in cell.known_problems.values()}
     return [bug for bug in KNOWN_BUGS if (bug.client, bug.event) in tried and bug not in used]

@@ -18,6 +18,8 @@ from dataclasses import dataclass
 
 # Where the client has shown the same symptom with Apache Kafka 4.4. Many symptoms are races, which one run can miss.
 SAME_CELL, OTHER_EVENT, NOT_SEEN = "also on Kafka", "on Kafka in another event", "not seen on Kafka"
+# For a bug that also shows while nothing happens to the cluster.
+ANY_EVENT = "any event"
 
 
 @dataclass(frozen=True)
@@ -54,7 +56,8 @@ KNOWN_BUGS = (
     KnownBug("platformatic", "paused-node", "rack-consumer stalled", OTHER_EVENT),
     KnownBug("platformatic", "cut-off-node", "rack-consumer stalled", SAME_CELL),
     KnownBug("platformatic", "lagging-follower", "rack-consumer stalled", OTHER_EVENT),
-    KnownBug("platformatic", "failed-replica", "quiet-rack-consumer stalled: after", OTHER_EVENT),
+    # On a quiet topic, that needs no event: with either broker, it can go on for more than 90 s from the start.
+    KnownBug("platformatic", ANY_EVENT, "quiet-rack-consumer stalled", SAME_CELL),
     # It sends the leader epoch of its last records. The follower fences that, and the leader refers it back.
     KnownBug("platformatic", "reassignment", "rack-consumer stalled", SAME_CELL),
     KnownBug("platformatic", "restart-of-all", "rack-consumer stalled: after", SAME_CELL),
@@ -119,5 +122,5 @@ KNOWN_BUGS = (
 
 
 def known_bug(client: str, event: str, problem: str) -> KnownBug | None:
-    of_cell = (bug for bug in KNOWN_BUGS if (bug.client, bug.event) == (client, event))
+    of_cell = (bug for bug in KNOWN_BUGS if bug.client == client and bug.event in (event, ANY_EVENT))
     return next((bug for bug in of_cell if re.search(bug.symptom, problem)), None)

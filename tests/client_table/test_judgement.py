@@ -15,7 +15,7 @@ from support.waiting import wait_until
 from client_table.cell import Cell, Role, unused_excuses
 from client_table.clients import CLIENTS, Client
 from client_table.events import EVENTS
-from client_table.known_bugs import KNOWN_BUGS
+from client_table.known_bugs import ANY_EVENT, KNOWN_BUGS, known_bug
 from client_table.process import ProgramProcess
 from client_table.request_counter import LOOP_REQUESTS, RequestCounter
 from millstream.protocol.messages.metadata import MetadataRequest
@@ -78,9 +78,15 @@ def test_excuse_counts_only_for_its_cell_and_symptom(tmp_path, event, kind, fail
     assert (len(cell.problems), len(unused_excuses([cell]))) == (failures, unused)
 
 
+def test_excuse_for_any_event_counts_only_for_its_client_and_symptom():
+    assert known_bug("platformatic", "added-partitions", "early-quiet-rack-consumer stalled: before the event")
+    assert not known_bug("platformatic", "added-partitions", "early-busy-rack-consumer stalled: before the event")
+    assert not known_bug("java", "added-partitions", "early-quiet-rack-consumer stalled: before the event")
+
+
 def test_every_excuse_names_a_cell_and_no_lost_skipped_or_repeated_record():
     for bug in KNOWN_BUGS:
-        assert bug.client in CLIENTS and bug.event in EVENTS, bug
+        assert bug.client in CLIENTS and bug.event in (*EVENTS, ANY_EVENT), bug
         assert re.match(r"[^|]*(ended|stalled|looped)", bug.symptom), bug
 
 
