@@ -1,6 +1,7 @@
 """Measures `Cluster.reset()` for topics with Avro seed data. Run it as `scripts/bench reset`.
 
-Before each reset, a producer writes to every topic, and a consumer joins a group and commits. Both stay open.
+Before each reset, a producer writes to every topic, and a consumer joins a group and commits. The producer stays open.
+The consumer is closed, because a reset waits for the next heartbeat of an open one.
 """
 
 from __future__ import annotations
@@ -62,9 +63,9 @@ def use_and_reset(cluster: millstream.Cluster, topics: list[str], *, keep_topics
         first = consumer.poll(TIMEOUT_S)
         assert first is not None and not unsent, "the clients have used the cluster"
         consumer.commit(asynchronous=False)
-        began = time.perf_counter()
-        cluster.reset(keep_topics=keep_topics)
-        return time.perf_counter() - began
+    began = time.perf_counter()
+    cluster.reset(keep_topics=keep_topics)
+    return time.perf_counter() - began
 
 
 if __name__ == "__main__":
