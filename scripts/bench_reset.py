@@ -1,7 +1,7 @@
 """Measures `Cluster.reset()` for topics with Avro seed data. Run it as `scripts/bench reset`.
 
 Before each reset, a producer writes to every topic, and a consumer joins a group and commits. The producer stays open.
-The consumer is closed, because a reset waits for the next heartbeat of an open one.
+The consumer is closed first. Otherwise the reset would wait for that consumer to rejoin its group.
 """
 
 from __future__ import annotations

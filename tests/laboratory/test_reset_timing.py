@@ -1,4 +1,4 @@
-"""`scripts/bench reset`, with few topics."""
+"""Checks that the benchmark `scripts/bench reset` runs and prints its result."""
 
 import re
 import subprocess
