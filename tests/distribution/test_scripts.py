@@ -165,15 +165,37 @@ def test_each_set_of_tools_includes_the_smaller_ones_and_not_millstream_itself()
     assert "millstream" not in every
 
 
-def test_lock_has_an_allowed_version_of_every_dependency():
+LINUX = {"sys_platform": "linux", "platform_machine": "x86_64"}
+INTEL_MAC = {"sys_platform": "darwin", "platform_machine": "x86_64"}
+ARM_MAC = {"sys_platform": "darwin", "platform_machine": "arm64"}
+
+
+def requirements_on(platform, texts):
+    values = {**platform, "python_version": "3.11", "python_full_version": "3.11.0"}
+    return [each for each in map(Requirement, texts) if each.marker is None or each.marker.evaluate(values)]
+
+
+@pytest.mark.parametrize("platform", [LINUX, INTEL_MAC, ARM_MAC], ids=["Linux", "Intel Mac", "ARM Mac"])
+def test_lock_has_an_allowed_version_of_every_dependency(platform):
     file = tomllib.loads((ENVIRONMENT.parents[1] / "pyproject.toml").read_text())
     extras = [each for each in chain(*file["project"]["optional-dependencies"].values()) if "millstream" not in each]
     lines = ENVIRONMENT.with_name("constraints.txt").read_text().splitlines()
-    pins = [line.split()[0].split("==") for line in lines if not line.startswith("#")]
+    pins = requirements_on(platform, [line for line in lines if not line.startswith("#")])
 
-    for wanted in map(Requirement, [*file["build-system"]["requires"], *file["project"]["dependencies"], *extras]):
-        locked = [number for name, number in pins if name == wanted.name]
+    for wanted in requirements_on(
+        platform, [*file["build-system"]["requires"], *file["project"]["dependencies"], *extras]
+    ):
+        locked = [each.version for pin in pins if pin.name == wanted.name for each in pin.specifier]
         assert locked and all(number in wanted.specifier for number in locked), f"run scripts/lock for {wanted}"
+
+
+@pytest.mark.parametrize("platform", [LINUX, INTEL_MAC, ARM_MAC], ids=["Linux", "Intel Mac", "ARM Mac"])
+def test_cryptography_without_wheels_for_intel_macs_is_allowed_only_elsewhere(platform):
+    listed = tomllib.loads((ENVIRONMENT.parents[1] / "pyproject.toml").read_text())["project"]["dependencies"]
+    bounds = [each.specifier for each in requirements_on(platform, listed) if each.name == "cryptography"]
+
+    assert all("48.0.1" in each for each in bounds)
+    assert all("49.0.0" in each for each in bounds) == (platform != INTEL_MAC)
 
 
 @pytest.mark.exhaustive
