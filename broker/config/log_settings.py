@@ -63,7 +63,7 @@ class StorageSettings:
     )
     log_segment_delete_delay_ms: int = long(
         60000,
-        "How long the files of a deleted segment remain on disk, so that running reads can finish.",
+        "How long the files of a deleted segment remain on disk, unless space is short.",
         minimum=0,
         update=_CLUSTER_WIDE,
     )
@@ -96,7 +96,7 @@ class RetentionSettings:
 
     log_retention_ms: int = long(
         None,
-        "How long a log segment is kept before it is deleted. -1 means no limit.",
+        "How long records are kept. They go up to about a quarter later. -1 means no limit.",
         minimum=-1,
         update=_CLUSTER_WIDE,
         derived_from=(("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)),
@@ -111,12 +111,15 @@ class RetentionSettings:
     )
     log_retention_bytes: int = long(
         -1,
-        "The maximum size of a partition's log before its oldest segments are deleted. -1 means no limit.",
+        "How much a partition keeps of its newest records. It has up to about a quarter more. -1 means no limit.",
         minimum=-1,
         update=_CLUSTER_WIDE,
     )
     log_retention_check_interval_ms: int = long(
-        300000, "How often the broker checks for segments to delete.", minimum=1
+        300000,
+        "How often the broker checks all partitions for segments to delete. It checks those that reach a limit sooner, "
+        "unless this is a day or more.",
+        minimum=1,
     )
     log_cleanup_policy: tuple[str, ...] = listing(
         ("delete",),
@@ -262,13 +265,13 @@ class SegmentSettings:
 
     log_segment_bytes: int = integer(
         1073741824,
-        "The maximum size of a segment file. Afterwards a new segment is created.",
+        "The maximum size of a segment file. A segment also ends at a quarter of retention.bytes.",
         minimum=SEGMENT_BYTES_MIN,
         update=_CLUSTER_WIDE,
     )
     log_roll_ms: int = long(
         None,
-        "The maximum time that records are appended to a segment. Afterwards a new segment is created.",
+        "The maximum time that records are appended to a segment. A segment also ends at a quarter of retention.ms.",
         minimum=1,
         update=_CLUSTER_WIDE,
         derived_from=(("log.roll.hours", 3_600_000),),

@@ -43,7 +43,12 @@ from millstream.broker.log.cleaning.diverged_records import save_records
 from millstream.broker.log.cleaning.former_directory import CopyComparison, record_files
 from millstream.broker.log.cleaning.log_cleaner import LogCleaner
 from millstream.broker.log.cleaning.rescue import rescue_segments
-from millstream.broker.log.cleaning.retention import apply_retention, dated_segment, read_retention_timestamps
+from millstream.broker.log.cleaning.retention import (
+    apply_retention,
+    dated_segment,
+    earliest_begin_ms,
+    read_retention_timestamps,
+)
 from millstream.broker.log.cleaning.segment_repair import DamageFilling, NewSegment, looks_compacted, swap_repaired
 from millstream.broker.log.dump import dump_file, dump_journal_entry, is_log_file
 from millstream.broker.log.files import journal_entries
@@ -174,6 +179,7 @@ __all__ = [
     "dump_file",
     "dump_journal_entry",
     "earlier_batch_missing",
+    "earliest_begin_ms",
     "encode_aborted",
     "find_partitions",
     "has_damaged_checkpoint_version",

@@ -48,7 +48,7 @@ from millstream.broker.log.recovery.recovery import create_log, has_records
 from millstream.broker.log.recovery.replay import LogReplay
 from millstream.broker.log.recovery.replayed_truncations import TRUNCATING
 from millstream.broker.log.recovery.unsynced_tail import LaterSegments
-from millstream.broker.log.replica.partition_log import PartitionLog
+from millstream.broker.log.replica.partition_log import PartitionLog, RetentionWatch
 from millstream.broker.log.segments.newest_writes import WriteMemory
 from millstream.broker.log.segments.synced_entries import SyncedLogs
 from millstream.broker.platform.free_space import FreeSpace
@@ -88,6 +88,7 @@ class LogManager:
         over newer records. `new_creation_id` returns random numbers above 0, see partition_directory.py.
         `on_failed` is `PartitionLog.on_failed` of all logs."""
         self._on_failed = on_failed
+        self._retention_watch: RetentionWatch | None = None
         self.new_creation_id = new_creation_id
         self.disk = Disk(filesystem, open_files_max)
         self.disk.volume = volume or Volume()
@@ -173,6 +174,7 @@ class LogManager:
 
     def _adopt(self, log: PartitionLog) -> None:
         log.on_dirty, log.on_failed = self._mark_dirty, self._on_failed
+        log.retention_watch = self._retention_watch
         log.segments.on_removed = self._note_removal
         log.store_offsets_in(self.files)
         log.segments.writes_summaries = True
@@ -538,6 +540,11 @@ class LogManager:
         self.files.forget((log.topic, log.partition))
         self.files.forget_creation((log.topic_id, log.partition))
 
+    @property
+    def deleted_bytes(self) -> int:
+        """The size of the deleted segments that wait for their removal."""
+        return self._directories.deletions.waiting_bytes
+
     def take_deleted(self, now_ms: int, *, at_once: bool = False) -> list[str]:
         """Returns the paths of deleted files and directories that are due for removal, or all of them with `at_once`.
 
@@ -545,6 +552,11 @@ class LogManager:
         return self._directories.deletions.take(now_ms, at_once=at_once)
 
     # --- housekeeping ----------------------------------------------------------------------------------------------
+
+    def watch_retention(self, watch: RetentionWatch) -> None:
+        self._retention_watch = watch
+        for log in self.logs.values():
+            log.retention_watch = watch
 
     def expire_producers(self, now_ms: int, expiration_ms: int, uptime_ms: int) -> Steps[None]:
         self.producer_limit.report()

@@ -34,9 +34,11 @@ from millstream.broker.log import (
     read_retention_timestamps,
     remove_paths,
 )
+from millstream.broker.log.log_config import LONG_MAX
 from millstream.broker.metadata import is_internal
 from millstream.broker.node.compaction_turns import CompactionTurns
 from millstream.broker.node.late_transactions import LateTransactionWatch
+from millstream.broker.node.retention_schedule import RetentionSchedule
 from millstream.broker.partition import Partition, PartitionTable
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.descriptors import DescriptorWatch
@@ -64,6 +66,10 @@ DESCRIPTORS_CHECK_S = 1.0
 # How often the node checks for deleted files that are due for removal. It does not follow the broker's delay for
 # deleting files, because a topic can set a shorter `file.delete.delay.ms`.
 REMOVAL_CHECK_S = 1.0
+# Deleted files do not wait for that delay while they take more than this share of the free space.
+DELETED_SHARE_MAX = 0.1
+# The pause after early retention checks. It grows with the number of logs, like the cost of their checkpoint.
+EARLY_PAUSE_S, EARLY_PAUSE_S_PER_LOG = 0.05, 0.0002
 # How long a test that applies retention or compacts waits for other replicas. It may have paused one.
 FOLLOWERS_TIMEOUT_MS = 3_000
 # Logs checked for retention before the event loop serves requests again.
@@ -116,6 +122,8 @@ class Housekeeping:
             on_ended=self._retain_postponed,
         )
         self._cleaner = self.compactions.cleaner
+        self._schedule = RetentionSchedule(config=config, clock=clock, partitions=partitions)
+        logs.watch_retention(self._schedule)
         self._descriptors = DescriptorWatch()
         self.late_transactions = LateTransactionWatch(config=config, clock=clock, partitions=partitions)
         self._checkpoint_due_ms = 0
@@ -145,6 +153,13 @@ class Housekeeping:
         background.every(OFFLINE_RETRY_S, "offline partitions", self._open_offline)
         background.every(DESCRIPTORS_CHECK_S, "descriptors", self._check_descriptors)
         background.every(REMOVAL_CHECK_S, "removal", self._reclaim_space)
+
+    def start_early_retention(self, background: BackgroundTasks) -> None:
+        """Call it after the set-up file was applied, which may lengthen a retention."""
+        self._schedule.begin()
+        background.every(
+            lambda: EARLY_PAUSE_S + EARLY_PAUSE_S_PER_LOG * len(self._logs.logs), "early retention", self._retain_due
+        )
 
     # --- checkpoints -------------------------------------------------------------------------------------------
 
@@ -309,16 +324,22 @@ class Housekeeping:
 
     async def apply_retention(self) -> None:
         """Delete expired segments of all partitions."""
+        await self._retain_each(list(self._partitions), is_early=False)
+        expiration_ms = self._config().producer_id_expiration_ms
+        expiring = self._logs.expire_producers(self._clock.expiry_ms(), expiration_ms, self._clock.uptime_ms())
+        await self._slices.run(expiring)
+
+    async def _retain_due(self) -> None:
+        await self._retain_each(await self._schedule.next_due(), is_early=True)
+
+    async def _retain_each(self, partitions: list[Partition], *, is_early: bool) -> None:
         shortened = []
-        for count, partition in enumerate(list(self._partitions)):
-            if await self._retain(partition):
+        for count, partition in enumerate(partitions):
+            if await self._retain(partition, is_early=is_early):
                 shortened.append(partition.log)
             if count % LOGS_PER_STEP == LOGS_PER_STEP - 1:
                 await asyncio.sleep(0)
         await self._free_space(shortened)
-        expiration_ms = self._config().producer_id_expiration_ms
-        expiring = self._logs.expire_producers(self._clock.expiry_ms(), expiration_ms, self._clock.uptime_ms())
-        await self._slices.run(expiring)
 
     async def apply_retention_everywhere(self) -> None:
         """Apply retention, and wait until the followers have dropped the same records. For tests."""
@@ -340,7 +361,7 @@ class Housekeeping:
             await self.sync_now(logs)
             await self._remove_deleted()
 
-    async def _retain(self, partition: Partition) -> bool:
+    async def _retain(self, partition: Partition, *, is_early: bool = False) -> bool:
         """Apply retention to one partition. Returns whether segments were deleted."""
         if not partition.log.is_open:
             return False
@@ -349,18 +370,21 @@ class Housekeeping:
             read_retention_timestamps, log, clock.expiry_ms(), partition.high_watermark, remote_end_offset, clock.dated
         )
         try:
-            has_deleted = False
+            has_deleted, aged_end_offset = False, LONG_MAX
+            if is_early:
+                aged_end_offset = await awaited(log.without_blocking(partial(self._schedule.aged_end_offset, log)))
             while True:
-                unconfirmed = await awaited(log.without_blocking(read))
+                unconfirmed = await awaited(log.without_blocking(partial(read, aged_end_offset)))
                 await awaited(log.load_producers())  # every change of a log needs them
-                has_deleted |= self._delete_expired(partition)
+                has_deleted |= self._delete_expired(partition, aged_end_offset)
                 if unconfirmed is None or partition.leading is None or not await check_segment(log, unconfirmed):
+                    self._schedule.checked(log)
                     return has_deleted
         except StorageError as error:
             _retention_failed(partition, error)
             return False
 
-    def _delete_expired(self, partition: Partition) -> bool:
+    def _delete_expired(self, partition: Partition, aged_end_offset: int) -> bool:
         log = partition.log
         if not log.is_open:
             return False  # the log was deleted in the meantime, and its directory may belong to another log now
@@ -380,6 +404,7 @@ class Housekeeping:
             self._remote_end_offset(partition),
             is_leader=partition.leading is not None,
             dated=self._clock.dated,
+            aged_end_offset=aged_end_offset,
         )
         if deleted:
             partition.readers.offsets_moved()  # followers wait for the new log start offset
@@ -534,9 +559,10 @@ class Housekeeping:
     async def _remove_deleted(self) -> None:
         """Remove the files of deleted segments and logs.
 
-        On a disk that is nearly full, files do not wait for `file.delete.delay.ms`."""
+        Files do not wait for `file.delete.delay.ms` on a disk that is nearly full, or that they would soon fill."""
         state = self._disk_state()
-        due = self._logs.take_deleted(self._clock.monotonic_ms(), at_once=state.is_full or state.is_nearly_full)
+        is_short = state.is_nearly_full or self._logs.deleted_bytes > DELETED_SHARE_MAX * state.free_bytes
+        due = self._logs.take_deleted(self._clock.monotonic_ms(), at_once=state.is_full or is_short)
         if due:
             await in_interruptible_worker(remove_paths, self._filesystem, due)
 

@@ -16,6 +16,7 @@ A running checkpoint refers to its logs, so the memory of a log that is deleted 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 
 from millstream.broker.log.files.background_disk import BackgroundDisk
 from millstream.broker.log.files.own_files import METADATA_FILE
@@ -96,8 +97,11 @@ class LogCheckpoint:
 
     def discard_files(self, deletions: DelayedDeletions) -> None:
         for path in self.log.segments.without_used(self._changed.deleted):
+            size_bytes, delay_ms = 0, self.log.config.file_delete_delay_ms
+            with suppress(StorageError):  # an earlier checkpoint may have renamed it
+                size_bytes = self._disk.size(path)
             self._disk.rename_if_exists(path, path + DELETED_SUFFIX)
-            deletions.add_delayed(path + DELETED_SUFFIX, delay_ms=self.log.config.file_delete_delay_ms)
+            deletions.add_delayed(path + DELETED_SUFFIX, delay_ms=delay_ms, size_bytes=size_bytes)
 
     def return_changes(self) -> None:
         """Return the changes to the log, so that the next checkpoint includes them."""

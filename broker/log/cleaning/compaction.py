@@ -33,6 +33,7 @@ from millstream.broker.log.cleaning.compaction_rules import (
     map_batches,
 )
 from millstream.broker.log.cleaning.compaction_trigger import Cleanable
+from millstream.broker.log.cleaning.retention import retention_period
 from millstream.broker.log.files.background_disk import BackgroundDisk
 from millstream.broker.log.files.disk import Disk
 from millstream.broker.log.log_config import LONG_MAX
@@ -96,6 +97,7 @@ class Compaction:
         self._sources = [CheckedBatches(segment, ExpectedSegment.of(log, segment)) for segment in self._segments]
         self._truncations = log.segments.truncations
         self._config = log.config
+        self._periods = [retention_period(segment, log.config) for segment in self._segments]
         self._aborted = log.aborted_transactions(log.segments[0].base_offset, work.end_offset)
         self._last_offsets = {
             producer_id: (entry.producer_epoch, entry.last_offset)
@@ -177,13 +179,14 @@ class Compaction:
             yield batch.end
 
     def _grouped(self) -> Iterator[list[CheckedBatches]]:
-        """Yields neighbouring segments that fit into one segment by size and relative offset."""
+        """Yields neighbouring segments that fit into one segment by size and relative offset, and expire together."""
         group: list[CheckedBatches] = []
         size = 0
-        for source in self._sources[: len(self._segments)]:
+        for index, source in enumerate(self._sources[: len(self._segments)]):
             expected = source.expected
             if group and (
-                size + expected.size_bytes > self._config.segment_bytes
+                size + expected.size_bytes > self._config.roll_bytes
+                or self._periods[index] != self._periods[index - 1]
                 or expected.end_offset - 1 - group[0].expected.base_offset > RELATIVE_OFFSET_MAX
             ):
                 yield group

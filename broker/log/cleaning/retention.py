@@ -19,12 +19,18 @@ renamed to `.deleted`, and a worker thread removes them after `file.delete.delay
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 from itertools import islice
 
-from millstream.broker.log.log_config import LogConfig
+from millstream.broker.log.files.own_files import METADATA_FILE
+from millstream.broker.log.log_config import LONG_MAX, LogConfig
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.segments.segment import Segment
 from millstream.broker.platform.clock import Dated, as_written
+from millstream.wal import StorageError
+
+# Compaction merges only segments whose newest records are within the same such part of `roll_age_ms`.
+PERIODS_PER_SEGMENT = 4
 
 
 def apply_retention(
@@ -35,17 +41,20 @@ def apply_retention(
     *,
     is_leader: bool = True,
     dated: Dated = as_written,
+    aged_end_offset: int = LONG_MAX,
 ) -> int:
     """Delete segments below the high watermark by time, size and log start offset. Returns their number.
 
-    `remote_end_offset` is the end of the records in remote segments, or None if tiered storage is off."""
-    if remote_end_offset is not None and _has_expired_locally(log.active, log.config, now_ms):
+    `remote_end_offset` is the end of the records in remote segments, or None if tiered storage is off.
+    Records from `aged_end_offset` on do not expire by time."""
+    may_expire = log.written_end_offset <= aged_end_offset
+    if remote_end_offset is not None and may_expire and _has_expired_locally(log.active, log.config, now_ms):
         # Close the expired active segment, so that it can be uploaded and then deleted.
         log.roll()
     if now_ms > log.appender.pending.roll_timestamp and log.active.size_bytes and log.active.max_timestamp < 0:
         # Apply `segment.ms` by the clock, because appends of records without timestamps never trigger it.
         log.roll()
-    old_end_offset = high_watermark if is_leader else log.log_start_offset
+    old_end_offset = min(aged_end_offset, high_watermark if is_leader else log.log_start_offset)
     expired, _ = _expired(log, now_ms, high_watermark, remote_end_offset, old_end_offset, dated)
     if expired:
         log.delete_oldest_segments(expired)
@@ -53,7 +62,12 @@ def apply_retention(
 
 
 def read_retention_timestamps(
-    log: PartitionLog, now_ms: int, high_watermark: int, remote_end_offset: int | None, dated: Dated
+    log: PartitionLog,
+    now_ms: int,
+    high_watermark: int,
+    remote_end_offset: int | None,
+    dated: Dated,
+    aged_end_offset: int = LONG_MAX,
 ) -> Segment | None:
     """Read the timestamps that `apply_retention` needs. The segments keep them in memory.
 
@@ -63,7 +77,7 @@ def read_retention_timestamps(
         return None
     if remote_end_offset is not None:
         _has_expired_locally(log.active, log.config, now_ms)
-    return _expired(log, now_ms, high_watermark, remote_end_offset, high_watermark, dated)[1]
+    return _expired(log, now_ms, high_watermark, remote_end_offset, min(aged_end_offset, high_watermark), dated)[1]
 
 
 def dated_segment(timestamp: int, later_timestamps: Iterable[int], dated: Dated) -> int:
@@ -75,6 +89,26 @@ def dated_segment(timestamp: int, later_timestamps: Iterable[int], dated: Dated)
     if corrected == timestamp:
         return timestamp
     return min(corrected, next((each for each in later_timestamps if dated(each) == each > timestamp), corrected))
+
+
+def earliest_begin_ms(log: PartitionLog) -> int:
+    """Estimates when an active segment of an earlier run got its first record.
+
+    That was after the previous segment or the log itself was written, and usually at that record's timestamp."""
+    previous = log.segments[-2].log_path if len(log.segments) > 1 else f"{log.directory}/{METADATA_FILE}"
+    began_ms = 0
+    with suppress(StorageError):  # a damaged file must not prevent appends
+        began_ms = log.disk.modified_ms(previous)
+        for _, header in islice(log.active.scan(), 1):
+            began_ms = max(began_ms, min(header.max_timestamp, log.disk.modified_ms(log.active.log_path)))
+    return began_ms
+
+
+def retention_period(segment: Segment, config: LogConfig) -> int:
+    """A number that is equal for segments which expire at about the same time. Raises StorageError."""
+    if config.roll_age_ms == LONG_MAX:
+        return 0
+    return segment.age_timestamp // (config.roll_age_ms // PERIODS_PER_SEGMENT)
 
 
 def _has_expired_locally(active: Segment, config: LogConfig, now_ms: int) -> bool:

@@ -179,22 +179,28 @@ class DelayedDeletions:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._due: list[tuple[int, str]] = []  # (due ms, path)
-        self._delayed: list[tuple[int, str]] = []  # (delay ms, path); the delay starts at the next `take`
+        self._due: list[tuple[int, str, int]] = []  # (due ms, path, bytes)
+        self._delayed: list[tuple[int, str, int]] = []  # (delay ms, path, bytes); the delay starts at the next `take`
+
+    @property
+    def waiting_bytes(self) -> int:
+        """The size of the files from `add_delayed` that were not taken yet."""
+        with self._lock:
+            return sum([entry[2] for entry in self._due + self._delayed])
 
     def add(self, path: str, *, due_ms: int) -> None:
-        self._due.append((due_ms, path))
+        self._due.append((due_ms, path, 0))
 
-    def add_delayed(self, path: str, *, delay_ms: int) -> None:
+    def add_delayed(self, path: str, *, delay_ms: int, size_bytes: int = 0) -> None:
         """Like `add`, for worker threads, which do not know the time. The delay starts at the next `take`."""
         with self._lock:
-            self._delayed.append((delay_ms, path))
+            self._delayed.append((delay_ms, path, size_bytes))
 
     def take(self, now_ms: int, *, at_once: bool = False) -> list[str]:
         with self._lock:
             delayed, self._delayed = self._delayed, []
-        self._due += [(now_ms + delay_ms, path) for delay_ms, path in delayed]
-        due = [path for due_ms, path in self._due if at_once or due_ms <= now_ms]
+        self._due += [(now_ms + delay_ms, path, size_bytes) for delay_ms, path, size_bytes in delayed]
+        due = [path for due_ms, path, _ in self._due if at_once or due_ms <= now_ms]
         self._due = [] if at_once else [entry for entry in self._due if entry[0] > now_ms]
         return due
 

@@ -53,6 +53,8 @@ from millstream.wal import CorruptionError, StorageError
 
 # The size of one write. While the kernel throttles writers of dirty pages, a write takes as long as the disk needs.
 PART_BYTES = 1024 * 1024
+# How often a log with a limit of its size reports growth while it fills one segment.
+REPORTS_PER_SEGMENT = 8
 # The position of `max_timestamp` in a batch.
 _MAX_TIMESTAMP = slice(35, 43)
 
@@ -86,6 +88,10 @@ class AppendableLog(Protocol):
 
     def fail(self, reason: str) -> None: ...
 
+    def is_active_too_old(self) -> bool: ...
+
+    def report_growth(self, *, begins_segment: bool) -> None: ...
+
     def remove_failed_write(self, end_offset: int) -> None:
         """Truncate the log to `end_offset`, also if a part of a batch was written after it. Raises StorageError."""
         ...
@@ -97,6 +103,7 @@ class LogAppender:
     # Slots, because access through an instance dict is slower on the produce path.
     __slots__ = (
         "_config",
+        "_is_index_full",
         "_log",
         "_new_files",
         "_parts_bytes",
@@ -277,7 +284,7 @@ class LogAppender:
         return True
 
     def would_roll_slowly(self, batch: Buffer) -> bool:
-        """Whether an unchecked batch ends the segment, so that its append would first write several parts."""
+        """Whether an unchecked batch may end the segment, so that its append would first write several parts."""
         if not self.pending.buffers:
             return False
         timestamp = int.from_bytes(batch[_MAX_TIMESTAMP], signed=True)
@@ -327,7 +334,8 @@ class LogAppender:
         pending.clear(end_offset, active.bytes_since_entry)
         has_new_entry = active.bytes_since_entry <= size_bytes
         if has_new_entry and active.offset_index.size_bytes() + 8 > self._config.segment_index_bytes:
-            pending.segment_bytes_left = 0  # as in Kafka, a full index also ends a segment
+            self._is_index_full = True
+            self.review_next_append()
 
     def _drop_unjournalled(self, error: StorageError) -> None:
         """After a failed write, drop all records that were not passed to the journal.
@@ -365,16 +373,28 @@ class LogAppender:
 
     def _roll_if_full(self, last_offset: int, size: int, max_timestamp: int) -> None:
         """Calculate the limits of the active segment, and start a new segment if the next batch does not fit."""
+        pending, config = self.pending, self._config
+        if pending.fits(last_offset, size, max_timestamp):
+            return
         self._set_segment_limits(max_timestamp)
-        is_full = not self.pending.fits(last_offset, size, max_timestamp)
-        if is_full and (self._segments.active.size_bytes or self.pending.buffers):
+        is_empty = not (self._segments.active.size_bytes or pending.buffers)
+        if not is_empty and (not pending.fits(last_offset, size, max_timestamp) or self._log.is_active_too_old()):
             self.roll()
             self._set_segment_limits(max_timestamp)
+            is_empty = True
+        self._log.report_growth(begins_segment=is_empty)
+        if config.disk_retention_bytes >= 0:
+            unreported_bytes = size + config.roll_bytes // REPORTS_PER_SEGMENT
+            pending.segment_bytes_left = min(pending.segment_bytes_left, unreported_bytes)
+
+    def review_next_append(self) -> None:
+        """Take the next batch off the fast path, so that it can end the active segment."""
+        self.pending.segment_bytes_left = -1
 
     def _set_segment_limits(self, next_timestamp: int) -> None:
         active, pending, config = self._segments.active, self.pending, self._config
-        if pending.segment_bytes_left < 0:
-            pending.segment_bytes_left = max(0, config.segment_bytes - active.size_bytes - pending.size_bytes)
+        left_bytes = 0 if self._is_index_full else config.roll_bytes - active.size_bytes - pending.size_bytes
+        pending.segment_bytes_left = max(0, left_bytes)
         if pending.roll_timestamp == LONG_MAX:
             pending.roll_timestamp = _roll_timestamp(str(self._log), active, pending.to_index(), config, next_timestamp)
 
@@ -388,8 +408,11 @@ class LogAppender:
         - the next offset does not fit into the index's 32-bit relative offsets
         - the offset index is full
 
+        Unlike in Kafka, it also ends at a quarter of the retention: see `LogConfig.roll_bytes` and `roll_age_ms`.
+
         Records without timestamps never exceed `segment.ms` at an append. The retention check rolls their segments by
         the clock, while Kafka does it at the next append."""
+        self._is_index_full = False
         self.pending.reset_limits(self._config, self._segments.active.base_offset)
 
     def roll(self) -> None:

@@ -13,7 +13,7 @@ from support.log.logs import append_entry
 from support.processes.data_node import data_node
 
 from millstream.broker.cluster import StorageFailures
-from millstream.broker.log import LogManager, PartitionLog, journal_entries
+from millstream.broker.log import LogConfig, LogManager, PartitionLog, journal_entries
 from millstream.broker.node.housekeeping import Housekeeping
 from millstream.wal import Journal
 
@@ -35,7 +35,8 @@ def test_journal_names_a_directory_that_was_put_back_and_opened_later() -> None:
     disk, creation_ids = SimulatedFilesystem(seed=1), itertools.count(1)
 
     def start() -> tuple[LogManager, Journal]:
-        logs = LogManager(disk, DIRECTORY, new_creation_id=creation_ids.__next__)
+        config = LogConfig(retention_ms=-1)  # by the node's clock, the files of this disk are old
+        logs = LogManager(disk, DIRECTORY, config_of=lambda topic: config, new_creation_id=creation_ids.__next__)
         logs.load_all()
         journal = Journal.open(disk, f"{DIRECTORY}/journal")
         logs.replay_journal(journal)

@@ -298,7 +298,7 @@ def test_node_that_joins_a_restored_cluster_gets_the_records_that_it_had_deleted
 
 @pytest.mark.exhaustive
 def test_follower_that_applied_the_size_limit_before_its_leader_sets_nothing_aside(site):
-    leader, node, _ = site.begin({"log.retention.check.interval.ms": "3600000"})
+    leader, node, _ = site.begin({"log.retention.check.interval.ms": "86400000"})
     site.create("orders", "1:2", {"internal.segment.bytes": "200", "retention.bytes": "400"})
     site.write(ORDERS, "abcdef")
     site.settle()

@@ -21,6 +21,7 @@ from millstream.wal import OsFilesystem
 ORDERS = ("orders", 0)
 DAY_MS = 86_400_000
 OFTEN = {"log.retention.check.interval.ms": "10", "offsets.retention.check.interval.ms": "10"}
+SUSPENDED = {"log.retention.check.interval.ms": str(DAY_MS)}
 SMALL_SEGMENTS = {"internal.segment.bytes": "100"}
 TOPICS = {
     "aged": {},
@@ -63,7 +64,7 @@ def settings(node):
 
 @pytest.fixture(scope="module")
 def backup(tmp_path_factory):
-    with ThreadNode(tmp_path_factory.mktemp("original")) as node:
+    with ThreadNode(tmp_path_factory.mktemp("original"), SUSPENDED) as node:
         fill(node)
     create_backup(str(node.data), str(node.directory / "backup"))
     return node.directory / "backup"
