@@ -36,6 +36,7 @@ MODULES = (
     "millstream.broker.network.fast_routes",
     "millstream.broker.partition.offset_waiters",
     "millstream.broker.platform.write_loop",
+    "millstream.protocol.records.batch_runs",
     "millstream.protocol.partitioner",
 )
 # If this environment variable is not empty, the Python sources run instead of the compiled modules.

@@ -42,7 +42,7 @@ class Volume:
         # The first failed sync of a log, or "". Until a restart, only the journal is sure to have all records.
         self.sync_failure = ""
         self._commits = self.usage[Work.COMMIT]
-        self._now_s = monotonic_s
+        self.now_s = monotonic_s
         self.estimate = DiskEstimate()
         self._budget = VolumeBudget(self.estimate)
         self._changed = threading.Condition()
@@ -58,7 +58,7 @@ class Volume:
 
     def commit_ended(self, size_bytes: int, took_s: float, frame_bytes: int = 0, is_plain: bool = False) -> None:
         """See `DiskEstimate.commit_ended`."""
-        now_s = self._now_s()
+        now_s = self.now_s()
         self._budget.commit_ended(now_s)
         self.estimate.commit_ended(size_bytes, frame_bytes, is_plain, took_s, now_s)
         self._commits.size_bytes += size_bytes
@@ -76,7 +76,7 @@ class Volume:
     def sync_threads_from_now(self) -> Callable[[], int]:
         """For a checkpoint that begins now. Any thread may call the result, see `VolumeBudget.sync_threads`."""
         began_bytes = self.committed_bytes
-        return lambda: self._budget.sync_threads(self.committed_bytes - began_bytes, self._now_s())
+        return lambda: self._budget.sync_threads(self.committed_bytes - began_bytes, self.now_s())
 
     def sync_failed(self, error: BaseException) -> None:
         """Any thread. The cause is logged here, because nothing waits for some of these threads."""
@@ -87,19 +87,19 @@ class Volume:
     @property
     def step_bytes(self) -> int:
         """The size that the next step should not exceed."""
-        return self._budget.step_bytes(self._now_s())
+        return self._budget.step_bytes(self.now_s())
 
     @contextmanager
     def step(self, work: Work, size_bytes: int) -> Iterator[None]:
         """Wait until `work` may read or write this much. The block must not take another step, nor wait for one.
 
         A step without bytes, such as the sync of a directory, never waits."""
-        asked_s = self._now_s()
+        asked_s = self.now_s()
         self._begin(work, size_bytes)
         try:
             yield
         finally:
-            ended_s, usage = self._now_s(), self.usage[work]
+            ended_s, usage = self.now_s(), self.usage[work]
             with self._changed:
                 self._budget.step_ended(work, size_bytes)
                 usage.size_bytes += size_bytes
@@ -122,7 +122,7 @@ class Volume:
         ticket, waiting = object(), self._waiting[work]
 
         def may_begin() -> bool:
-            return not size_bytes or (waiting[0] is ticket and self._budget.may_begin(work, size_bytes, self._now_s()))
+            return not size_bytes or (waiting[0] is ticket and self._budget.may_begin(work, size_bytes, self.now_s()))
 
         with self._changed:
             waiting.append(ticket)

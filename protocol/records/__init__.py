@@ -50,6 +50,7 @@ from millstream.protocol.records.batch import (
     stamp_prefix,
     verify_crc,
 )
+from millstream.protocol.records.batch_runs import verify_run
 from millstream.protocol.records.build import build_batch, encode_keyed_record
 from millstream.protocol.records.compression import Compression, compress, decompress
 from millstream.protocol.records.control import (
@@ -140,5 +141,6 @@ __all__ = [
     "stamp",
     "stamp_prefix",
     "verify_crc",
+    "verify_run",
     "write_message_set",
 ]

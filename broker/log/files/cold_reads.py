@@ -92,7 +92,7 @@ class ColdRead:
             return
         if not _REGIONS.has((weakref.ref(disk), path), descriptor, disk.size(path), position, length):
             self._missing = disk.filesystem, disk.volume, path, position, end
-            raise NotCached(path, position)
+            raise NotCached
         if not ranges:  # a fetch first announces all that it will read
             ranges.append((position, end))
 

@@ -76,10 +76,6 @@ def _reports(
 class NotCached(Exception):
     """A read was abandoned, because it would have waited for the disk. See cold_reads.py."""
 
-    def __init__(self, path: str, position: int) -> None:
-        self.path = path
-        self.position = position
-
 
 class HeldFile:
     """An open file for reading. It keeps its content when its path is removed or replaced."""

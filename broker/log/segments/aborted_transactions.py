@@ -15,11 +15,10 @@ import logging
 from collections.abc import Callable
 from itertools import pairwise
 
-from millstream.broker.log.segments.batch_files import unless_damaged, verified_batches
+from millstream.broker.log.segments.batch_files import unless_damaged
 from millstream.broker.log.segments.indexes import AbortedTransaction, aborted_crc
 from millstream.broker.log.segments.segment import SCANNED_BYTES_MAX, Segment
-from millstream.protocol.records import BatchHeader, ControlType, read_control_type
-from millstream.wal import CorruptionError
+from millstream.protocol.records import ControlType, read_control_type
 
 logger = logging.getLogger(__name__)
 
@@ -65,12 +64,5 @@ def _abort_markers(segment: Segment, start: int, end_offset: int) -> list[tuple[
         (header.producer_id, header.base_offset)
         for position, header in segment.scan_below(end_offset, start)
         if header.is_control and header.record_count
-        if read_control_type(_read_verified(segment, position, header), 0, header) is ControlType.ABORT
+        if read_control_type(segment.read_verified(position, header), 0, header) is ControlType.ABORT
     ]
-
-
-def _read_verified(segment: Segment, position: int, header: BatchHeader) -> memoryview:
-    """Returns the batch at `position`. Raises CorruptionError if its checksum is wrong."""
-    for _, batch, _ in verified_batches(segment.disk, segment.log_path, position, position + header.size_bytes):
-        return batch
-    raise CorruptionError(f"{segment.log_path} is damaged at byte {position}: wrong checksum")

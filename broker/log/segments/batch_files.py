@@ -21,6 +21,7 @@ from millstream.protocol.records import (
     RECORD_BATCH_HEADER_SIZE,
     BatchHeader,
     peek_batch_header,
+    verify_run,
 )
 from millstream.wal import CorruptionError, StorageError
 
@@ -29,6 +30,11 @@ SCAN_CHUNK_BYTES = 64 * 1024
 
 # Bytes for each read of a verification. A larger batch is read as a whole.
 VERIFY_CHUNK_BYTES = 1024 * 1024
+
+# Bytes for each call of `verify_run`. They and their copy should fit into the processor's cache.
+RUN_BYTES = 192 * 1024
+# After a larger batch, the next one is verified alone, because a run would hold too few.
+RUN_BATCH_BYTES_MAX = 48 * 1024
 
 # The right length of a damaged batch is searched up to this size.
 SEARCHED_BYTES_MAX = 128 * 1024 * 1024
@@ -98,9 +104,30 @@ def header_at(disk: Disk, path: str, position: int) -> BatchHeader | None:
 
 def checksum_of(read: Read, start: int, end: int, crc: int = 0) -> int:
     """Returns the checksum of a range of a file. `crc` is that of the bytes before it."""
-    for at in range(start, end, SCAN_CHUNK_BYTES):
-        crc = crc32c(read(min(SCAN_CHUNK_BYTES, end - at), at), crc)
+    for at in range(start, end, RUN_BYTES):
+        crc = crc32c(read(min(RUN_BYTES, end - at), at), crc)
     return crc
+
+
+def are_intact(read: Callable[[int, int], bytes], position: int, end: int, end_offset: int) -> bool:
+    """Whether [position, end) consists of batches with right checksums, whose offsets rise to exactly `end_offset`."""
+    offset = 0
+    while position < end:
+        try:
+            header = peek_batch_header(read(RECORD_BATCH_HEADER_SIZE, position))
+        except KafkaError:
+            return False
+        checked_from, position = position + CHECKED_FROM, position + header.size_bytes
+        if position > end or not offset <= header.base_offset < header.next_offset <= end_offset:
+            return False
+        if checksum_of(read, checked_from, position) != header.crc:
+            return False
+        chunk = read(min(RUN_BYTES, end - position), position) if header.size_bytes <= RUN_BATCH_BYTES_MAX else b""
+        run = verify_run(chunk, header.next_offset, end_offset, header.partition_leader_epoch, len(chunk))
+        if run is None:
+            return False
+        position, offset = position + run[0], run[1]
+    return offset == end_offset
 
 
 def proven_size(read: Read, position: int, end: int) -> int:

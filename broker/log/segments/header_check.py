@@ -1,7 +1,6 @@
-"""Checks old batches before a read returns them.
+"""Checks batches before a read returns them.
 
-Most clients verify no checksum, so a read does. It skips the batches that this process has written or verified, for as
-long as they stay in the page cache (`Segment.verified`). The headers are checked in each read.
+Most clients verify no checksum, so a read does. It skips only the batches that were just checked (trusted_ranges.py).
 
 No checksum covers the base offset, the length and the leader epoch, so a reader would believe wrong ones.
 
@@ -19,11 +18,10 @@ from functools import partial
 from operator import itemgetter
 from struct import Struct
 
-from millstream.broker.log.segments.batch_files import SCAN_CHUNK_BYTES, checksum_of
+from millstream.broker.log.segments.batch_files import RUN_BATCH_BYTES_MAX, RUN_BYTES, checksum_of
 from millstream.broker.log.segments.segment import Segment
-from millstream.broker.log.segments.segment_check import PAGE_BYTES, CheckedLog, ExpectedSegment, SegmentCheck
-from millstream.checksum import crc32c
-from millstream.protocol.records import CHECKED_FROM, LOG_OVERHEAD, RECORD_BATCH_HEADER_SIZE
+from millstream.broker.log.segments.segment_check import CheckedLog, ExpectedSegment, SegmentCheck
+from millstream.protocol.records import CHECKED_FROM, LOG_OVERHEAD, RECORD_BATCH_HEADER_SIZE, verify_run
 from millstream.wal import CorruptionError
 
 # A read ends after this many batches, or this many that need a `SegmentCheck`, so that the event loop can go on.
@@ -38,71 +36,70 @@ def confirmed_bytes(
 ) -> tuple[int, int, bytes]:
     """Returns size, end offset and first header of the confirmed batches that a read of `offset` finds at `position`.
 
-    Only the first batch may exceed `max_bytes`. Raises CorruptionError if it is damaged, and StorageError."""
-    expected = ExpectedSegment.of(log, segment)
-    offset = max(offset, segment.base_offset)
-    if position >= expected.size_bytes:
+    The size exceeds `max_bytes` if the first batch does, or if more batches are trusted. The end offset is LONG_MAX if
+    the segment is trusted to its end. Raises CorruptionError if the first batch is damaged, and StorageError."""
+    offset, size_bytes, disk = max(offset, segment.base_offset), segment.size_bytes, segment.disk
+    if position >= size_bytes:
         # The search for `offset` may have passed a last batch whose base offset is too low.
+        expected = ExpectedSegment.of(log, segment)
         if offset < expected.end_offset and _is_damaged(segment, expected, position, position, offset):
             raise _damaged(segment, position)
         return 0, offset, b""
-    if segment.disk.before_read is not None:
-        announced = min(max_bytes + RECORD_BATCH_HEADER_SIZE, expected.size_bytes - position)
-        segment.disk.before_read(segment.log_path, announced, position)
-    header = segment.disk.pread_cached(expected.path, RECORD_BATCH_HEADER_SIZE, position)
-    end, end_offset = _confirmed_end(segment, expected, header, position, offset, position + max_bytes)
-    if end == position:
-        raise _damaged(segment, position)
-    if end > segment.verified_end(position):
-        segment.add_verified(position, end)
-    return end - position, end_offset, header
+    if disk.before_read is not None:
+        disk.before_read(segment.log_path, min(max_bytes + RECORD_BATCH_HEADER_SIZE, size_bytes - position), position)
+    trusted, limit = segment.trusted(), position + max_bytes
+    header = disk.pread_cached(segment.log_path, RECORD_BATCH_HEADER_SIZE, position)
+    # If the batch begins after `offset`, the search may have passed a damaged one.
+    known = trusted.end_from(position) if int.from_bytes(header[:8]) <= offset else None
+    end, end_offset = known or (position, offset)
+    if known is None or end < min(limit, size_bytes):
+        end, end_offset = _confirmed_end(segment, ExpectedSegment.of(log, segment), position, end, end_offset, limit)
+        if end == position:
+            raise _damaged(segment, position)
+        trusted.add(position, end, end_offset)
+    return min(end, size_bytes) - position, end_offset, header
 
 
 def _confirmed_end(
-    segment: Segment, expected: ExpectedSegment, first_header: bytes, start: int, offset: int, limit: int
+    segment: Segment, expected: ExpectedSegment, start: int, position: int, offset: int, limit: int
 ) -> tuple[int, int]:
-    """Hot path: runs for every old batch that is fetched. The records of large batches are read only to verify them."""
-    pread, path, size_bytes, unpack = segment.disk.pread_cached, expected.path, expected.size_bytes, _HEADER.unpack_from
-    position, doubted, usual_epoch, epoch_end = start, 0, -1, -1
-    chunk, chunk_start, last_at = first_header, start, 0
-    verified_end = segment.verified_end(start)
-    if len(chunk) < RECORD_BATCH_HEADER_SIZE:
-        return start, offset
-    following = unpack(chunk)
-    for _ in range(BATCHES_MAX):
-        base_offset, length, epoch, magic, crc, last_offset_delta = following
+    """Check the batches from `position` on, for a read that begins at `start`. Returns their end position and offset.
+
+    Hot path. Each round judges one batch, and leaves the ordinary ones after it to `verify_run`."""
+    read, size_bytes = partial(segment.disk.pread_cached, expected.path), expected.size_bytes
+    count, doubted, usual_epoch, epoch_end, uses_runs = 0, 0, -1, -1, True
+    header = read(min(RECORD_BATCH_HEADER_SIZE, size_bytes - position), position)
+    while count < BATCHES_MAX and len(header) == RECORD_BATCH_HEADER_SIZE:
+        base_offset, length, epoch, magic, crc, last_offset_delta = _HEADER.unpack_from(header)
         end, next_offset = position + LOG_OVERHEAD + length, base_offset + last_offset_delta + 1
         if magic != 2 or not position + RECORD_BATCH_HEADER_SIZE <= end <= size_bytes:
             break
         if end > limit:
             if position > start:
                 break
-            pread = segment.disk.pread  # the next header lies behind the announced bytes
-        if end > verified_end:
-            if end - chunk_start <= len(chunk):
-                found = crc32c(chunk[position + CHECKED_FROM - chunk_start : end - chunk_start])
-            else:
-                found = checksum_of(partial(pread, path), position + CHECKED_FROM, end)
-            if found != crc:
-                break
-        if end - chunk_start > last_at:
-            ahead = min(SCAN_CHUNK_BYTES, max(0, limit - end)) if length < PAGE_BYTES else 0
-            chunk, chunk_start = pread(path, min(ahead + RECORD_BATCH_HEADER_SIZE, size_bytes - end), end), end
-            last_at = len(chunk) - RECORD_BATCH_HEADER_SIZE
-        following = unpack(chunk, end - chunk_start) if last_at >= 0 else (expected.end_offset, 0, 0, 0, 0, 0)
+            read = partial(segment.disk.pread, expected.path)  # the batch exceeds the announced bytes
+        if checksum_of(read, position + CHECKED_FROM, end) != crc:
+            break
+        ahead = min(RUN_BYTES, max(0, limit - end)) if uses_runs and length <= RUN_BATCH_BYTES_MAX else 0
+        chunk = read(min(ahead + RECORD_BATCH_HEADER_SIZE, size_bytes - end), end)
+        has_next = len(chunk) >= RECORD_BATCH_HEADER_SIZE
+        following_offset = _HEADER.unpack_from(chunk)[0] if has_next else expected.end_offset
         if next_offset > epoch_end:
             usual_epoch, epoch_end = _epoch_and_end(expected, next_offset - 1)
-        if following[0] == next_offset and (last_at >= 0 or end == size_bytes):
-            is_plain = base_offset <= offset or position > start
+        if following_offset == next_offset and (has_next or end == size_bytes):
+            is_plain = offset <= base_offset if position > start else base_offset <= offset
         else:
-            is_between = position > start and offset <= base_offset and next_offset < following[0]
-            is_plain = is_between and (end > verified_end or _has_checksum(segment, position, end, crc))
+            is_plain = position > start and offset <= base_offset and next_offset < following_offset
         if not is_plain or epoch != usual_epoch:
             doubted += 1
             if doubted > DOUBTED_MAX or _is_damaged(segment, expected, position, end, offset):
                 break
             usual_epoch = epoch  # the log's epochs may be wrong or incomplete
-        position, offset = end, next_offset
+        run = verify_run(chunk, next_offset, epoch_end, usual_epoch, BATCHES_MAX - count - 1) if ahead else None
+        uses_runs &= run is not None or not ahead  # the next rounds find the batch with the wrong checksum
+        run_bytes, offset, run_count = run or (0, next_offset, 0)
+        position, count = end + run_bytes, count + run_count + 1
+        header = chunk[run_bytes : run_bytes + RECORD_BATCH_HEADER_SIZE]
     return position, offset
 
 
@@ -111,10 +108,6 @@ def _epoch_and_end(expected: ExpectedSegment, offset: int) -> tuple[int, int]:
         return expected.epochs[-1][0], expected.end_offset
     index = bisect_right(expected.epochs, offset, key=itemgetter(1))
     return expected.epoch_of(offset), expected.epochs[index][1] if index < len(expected.epochs) else expected.end_offset
-
-
-def _has_checksum(segment: Segment, position: int, end: int, crc: int) -> bool:
-    return checksum_of(partial(segment.disk.pread, segment.log_path), position + CHECKED_FROM, end) == crc
 
 
 def _is_damaged(segment: Segment, expected: ExpectedSegment, position: int, end: int, offset: int) -> bool:

@@ -208,7 +208,8 @@ class LogSegments(Sequence[Segment]):
 
         A marker file keeps the segment marked as damaged after a restart. The caller syncs its name. Raises
         StorageError if that file cannot be created or removed."""
-        segment.damage, segment.verified = tuple(damage), ()
+        segment.damage = tuple(damage)
+        segment.distrust()
         self.forget_reads()
         if damage:
             self.stored_slices.before_truncation(segment.log_path, damage[0].position)

@@ -4,7 +4,7 @@ The positions where reads ended are remembered. A consumer that continues there,
 neither an index lookup nor a scan. A few start positions are remembered too, for other followers and consumers that
 read the same records.
 
-A slice ends before a damage that is known (segment_check.py), and before a damaged old batch (header_check.py).
+A slice ends before a damage that is known (segment_check.py), and before a damaged batch (header_check.py).
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from millstream.broker.log.segments.header_check import confirmed_bytes
 from millstream.broker.log.segments.log_segments import LogSegments
 from millstream.broker.log.segments.segment import Segment
 from millstream.broker.log.segments.segment_check import CheckedLog
-from millstream.broker.log.segments.stored_slices import StoredSlice
+from millstream.broker.log.segments.stored_slices import SliceCheck, StoredSlice
 from millstream.broker.log.segments.validation import stored_outlines
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, Outline, peek_batch_header
@@ -60,17 +60,12 @@ class BatchFile(Protocol):
 
 
 def read(
-    segments: LogSegments,
-    offset: int,
-    max_bytes: int,
-    end_offset: int,
-    at_least_one_batch: bool,
-    stored_bytes_min: int,
-    checked: CheckedLog | None,
+    log: CheckedLog, offset: int, max_bytes: int, end_offset: int, at_least_one_batch: bool, stored_bytes_min: int
 ) -> ReadResult:
-    """Read whole batches from `offset` on, see `PartitionLog.read`. `checked` is the log, if batches need a check.
+    """Read whole batches from `offset` on, see `PartitionLog.read`.
 
     Records must exist at `offset` and be written up to `end_offset`. Raises StorageError."""
+    segments = log.segments
     place = segments.read_positions.use(offset) or _locate(segments, offset)
     segment, position = place
     if segment.damage:
@@ -80,8 +75,7 @@ def read(
     if position >= segment.size_bytes:
         # The remembered position was the end of a segment, or compaction removed everything after it. Continue in the
         # next segment.
-        if checked is not None:
-            confirmed_bytes(checked, segment, position, offset, 0)
+        confirmed_bytes(log, segment, position, offset, 0)
         following = _segment_after(segments, segment)
         if following is None:
             return ReadResult(b"", offset)
@@ -93,25 +87,27 @@ def read(
         if not whole_batches(header, end_offset, segment, position, max_bytes)[0]:
             segments.read_positions.remember(offset, segment, position)
             return ReadResult(b"", offset)
-    found = None
-    if checked is not None:
-        available, next_offset, header = confirmed_bytes(checked, segment, position, offset, min(available, max_bytes))
-        if available <= max_bytes and next_offset <= end_offset:
-            found = position + available, next_offset, header
+    # Read before the check, so that a slice is never trusted for longer than the check that it relies on.
+    expires_s = segment.trusted().expires_s
     length = min(available, max_bytes)
+    confirmed, next_offset, header = confirmed_bytes(log, segment, position, offset, length)
+    # Where the batches end, unless only some of the confirmed ones may be returned.
+    known = (position + confirmed, next_offset, header) if confirmed <= length and next_offset <= end_offset else None
+    available, length = min(available, confirmed), min(length, confirmed)
     if length >= stored_bytes_min:
-        if found is None and segments.disk.before_read is not None:
-            segments.disk.before_read(segment.log_path, length, position)  # `sendfile` would wait for the disk, too
-        found = found or _stored_end(segment, position, position + length, end_offset)
+        found = known or _stored_end(segment, position, position + length, end_offset)
         found = found or _first_batch_end(segment, position, length, end_offset)
         if found is not None and found[0] - position >= stored_bytes_min:
-            return _stored(segments, segment, position, *found)
+            return _stored(segments, segment, position, *found, expires_s)
     if length < RECORD_BATCH_HEADER_SIZE:
         length = min(available, RECORD_BATCH_HEADER_SIZE)
     data = segments.disk.pread(segment.log_path, length, position)
     if len(data) < length:
         raise CorruptionError(f"{segment.log_path} is shorter than the {segment.size_bytes} bytes written to it")
-    whole, next_offset = whole_batches(data, end_offset, segment, position, length)
+    if known is None:
+        whole, next_offset = whole_batches(data, end_offset, segment, position, length)
+    else:
+        whole, next_offset = confirmed, known[1]
     if whole > max_bytes:
         whole = 0  # the read exceeded `max_bytes` only to get a whole header; the batch does not fit
     if not whole:
@@ -119,7 +115,7 @@ def read(
             return ReadResult(b"", offset)
         found = _first_batch_end(segment, position, available, end_offset) if available >= stored_bytes_min else None
         if found is not None and found[0] - position >= stored_bytes_min:
-            return _stored(segments, segment, position, *found)
+            return _stored(segments, segment, position, *found, expires_s)
         data, whole, next_offset = _first_batch(segment, position, data)
         if next_offset > end_offset:
             return ReadResult(b"", offset)
@@ -138,10 +134,11 @@ def _locate(segments: LogSegments, offset: int) -> tuple[Segment, int]:
 
 
 def _stored(
-    segments: LogSegments, segment: Segment, position: int, end: int, next_offset: int, header: bytes
+    segments: LogSegments, segment: Segment, position: int, end: int, next_offset: int, header: bytes, expires_s: float
 ) -> ReadResult:
     segments.read_positions.remember(next_offset, segment, end)
-    return ReadResult(b"", next_offset, segments.stored_slices.add(segment.log_path, position, end - position, header))
+    check = SliceCheck(position, end, header, next_offset, expires_s)
+    return ReadResult(b"", next_offset, segments.stored_slices.add(segment.log_path, position, check))
 
 
 def _first_batch_end(segment: Segment, position: int, max_bytes: int, end_offset: int) -> tuple[int, int, bytes] | None:
@@ -331,5 +328,4 @@ def _scan_for_newest(segment: Segment, first: int, start_offset: int, end_offset
 def _outlines(segment: Segment, position: int, header: BatchHeader) -> list[Outline]:
     if not header.record_count:
         return []
-    data = segment.disk.pread(segment.log_path, header.size_bytes, position)
-    return stored_outlines(data, header)
+    return stored_outlines(segment.read_verified(position, header), header)

@@ -81,7 +81,7 @@ class DamageFound(CorruptionError):
         self.damage = damage
 
 
-@dataclass(slots=True)  # not frozen, which is slow to create: each read of old records needs one
+@dataclass(slots=True)  # not frozen, which is slow to create: each read that checks batches needs one
 class ExpectedSegment:
     """What a log knows of a segment without reading it. `epochs` are pairs of leader epoch and start offset."""
 

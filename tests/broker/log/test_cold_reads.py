@@ -51,7 +51,6 @@ def test_consumer_gets_old_records_although_it_does_not_want_to_wait(node, max_b
 
 def test_batch_that_this_process_has_written_is_verified_when_it_returns_from_the_disk(node) -> None:
     log = node.partitions.find(*OLD).log
-    log.recovery.offset = BATCHES  # as after a checkpoint
     with open(log.segments[0].log_path, "r+b") as file:
         file.seek(120_000)
         file.write(b"\x01")

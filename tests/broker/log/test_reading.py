@@ -135,11 +135,3 @@ def test_batch_with_a_flipped_bit_is_not_read_after_a_restart(size, stored_bytes
         read(2)
     assert refused.value.code is ErrorCode.CORRUPT_MESSAGE
     assert read(3).end_offset == 6
-
-
-def test_reads_in_any_order_leave_one_range_that_needs_no_further_verification() -> None:
-    on_disk = filled(6)
-    on_disk.restart()
-    for offset in (4, 0, 2, 1, 5, 3):
-        on_disk.log.read(offset, max_bytes=1, max_offset=6)
-    assert on_disk.log.active.verified == ((0, on_disk.log.size_bytes),)

@@ -257,14 +257,11 @@ def test_stored_slice_reports_corruption_when_the_file_is_too_short() -> None:
         slice_.read()
 
 
-def test_stored_slice_reports_damage_only_at_its_start() -> None:
+def test_stored_slice_ends_before_a_damage_and_the_next_read_reports_it() -> None:
     on_disk = filled()
-    batch_bytes = len(on_disk.log.read(0, max_bytes=1, max_offset=60).records)
-    path = on_disk.log.active.log_path
-    on_disk.disk.damage(path, batch_bytes, bytes(40))
-    slice_ = stored(on_disk)
-    assert slice_.read()[batch_bytes : batch_bytes + 40] == bytes(40)
-    on_disk.disk.damage(path, 0, bytes(40))
+    batch_bytes = on_disk.log.size_bytes // 60
+    on_disk.disk.damage(on_disk.log.active.log_path, 10 * batch_bytes + 100, b"changed")
+    assert len(stored(on_disk)) == 10 * batch_bytes
     with pytest.raises(KafkaError) as refused:
-        read(on_disk, 0)
+        read(on_disk, 10)
     assert refused.value.code is ErrorCode.CORRUPT_MESSAGE
