@@ -26,8 +26,8 @@ _RENAMED = r".+-[0-9]+\.[0-9a-f]{32}(-[0-9]+)?"
 _DELETED = re.compile(_RENAMED + "-delete")
 _STRAY = re.compile(_RENAMED + r"(-failed|-diverged|-uncompared)?-stray(\.new)?")
 _IN_PARTITION = re.compile(
-    r"""[0-9]{20}\.(log|index|timeindex|txnindex)(\.(deleted|cleaned|swap|tmp))?
-      | [0-9]{20}\.(snapshot|summary|needs-repair)(\.deleted)?
+    r"""[0-9]{20}\.(log|index|timeindex|txnindex|summary)(\.(deleted|cleaned|swap|tmp))?
+      | [0-9]{20}\.(snapshot|needs-repair)(\.deleted)?
       | [0-9]{20}\.log(\.[0-9]+)?\.(damaged|set-aside)
       | (partition\.metadata|leader-epoch-checkpoint)(\.tmp)?
       | producers\.tmp | copy-source | replace-all""",

@@ -24,6 +24,7 @@ A step that lacks space is repeated until the node stops. The log stays open mea
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 
@@ -31,7 +32,14 @@ from millstream.broker.event_loop.background import WorkerSteps, is_interrupted
 from millstream.broker.log.files.disk import Disk, parent_of
 from millstream.broker.log.files.own_files import partition_files
 from millstream.broker.log.segments.batch_files import scan_headers
-from millstream.broker.log.segments.indexes import AbortedTransaction, encode_aborted
+from millstream.broker.log.segments.indexes import (
+    NO_TIMESTAMP,
+    OFFSET_ENTRY,
+    TIME_ENTRY,
+    AbortedTransaction,
+    aborted_crc,
+    encode_aborted,
+)
 from millstream.broker.log.segments.log_segments import LogSegments
 from millstream.broker.log.segments.segment import (
     DELETED_SUFFIX,
@@ -43,7 +51,10 @@ from millstream.broker.log.segments.segment import (
     TRANSACTION_INDEX_SUFFIX,
     Segment,
 )
+from millstream.broker.log.segments.segment_summary import SUMMARY_SUFFIX, SegmentSummary, encode_summary
 from millstream.broker.platform.free_space import SPACE_RETRY_S
+from millstream.checksum import crc32c
+from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE
 from millstream.wal import CorruptionError, OutOfSpace
 
 logger = logging.getLogger(__name__)
@@ -57,7 +68,7 @@ REPLACE_ALL_FILE = "replace-all"
 def complete_cleaned(
     disk: Disk, old: Sequence[Segment], aborted: Sequence[AbortedTransaction], indexes: tuple[bytes, bytes]
 ) -> None:
-    """Sync the `.log.cleaned` file that will replace `old`, and write its indexes. The caller syncs their names."""
+    """Sync the `.log.cleaned` file that will replace `old`, and write its other files. The caller syncs the names."""
     first = old[0]
     path = first.log_path + CLEANED_SUFFIX
     # Records without timestamps expire by the file's modification time; see Segment.age_timestamp.
@@ -67,11 +78,26 @@ def complete_cleaned(
     disk.sync_directory(parent_of(path))
     offsets, times = indexes
     contents = {INDEX_SUFFIX: offsets, TIME_INDEX_SUFFIX: times}
+    contents[SUMMARY_SUFFIX] = _summary(disk, path, first.base_offset, aborted, indexes)
     if aborted or disk.exists(first.stem + TRANSACTION_INDEX_SUFFIX):
         contents[TRANSACTION_INDEX_SUFFIX] = encode_aborted(aborted)
     for suffix, content in contents.items():
         disk.write_new(first.stem + suffix + CLEANED_SUFFIX, [content])
         disk.sync(first.stem + suffix + CLEANED_SUFFIX)
+
+
+def _summary(
+    disk: Disk, path: str, base_offset: int, aborted: Sequence[AbortedTransaction], indexes: tuple[bytes, bytes]
+) -> bytes:
+    """Returns the summary of a new segment file, or no bytes if it has no batch."""
+    (offsets, times), size_bytes = indexes, disk.size(path)
+    _, start = OFFSET_ENTRY.unpack(offsets[-OFFSET_ENTRY.size :]) if offsets else (0, 0)
+    timestamp, relative_offset = TIME_ENTRY.unpack(times[-TIME_ENTRY.size :]) if times else (NO_TIMESTAMP, 0)
+    for position, last in deque(scan_headers(disk, path, start, size_bytes), maxlen=1):
+        described = size_bytes, last.next_offset, position, crc32c(disk.pread(path, RECORD_BATCH_HEADER_SIZE, position))
+        age = timestamp, base_offset + relative_offset, True
+        return encode_summary(SegmentSummary(*described, *age, len(aborted), aborted_crc(aborted)))
+    return b""
 
 
 def remove_cleaned(disk: Disk, segment: Segment) -> None:
@@ -98,11 +124,12 @@ def swap_segment(segments: LogSegments, old: list[Segment]) -> WorkerSteps[str]:
     removed = old[1:] if kept_path else old
     for segment in reversed(removed):
         yield from with_space(segments, partial(segments.move_file, segment, segment.log_path + DELETED_SUFFIX))
+    if len(old) > 1:
+        yield partial(worker_disk.sync_directory, directory)  # see `finish_swap`
     yield from with_space(segments, partial(segments.disk.rename, log_path + SWAP_SUFFIX, log_path))
     new = segments.replace(old, index_suffix=SWAP_SUFFIX)
     yield partial(worker_disk.sync_directory, directory)  # before the indexes are renamed, see `finish_swap`
     yield from with_space(segments, partial(new.rename_indexes, SWAP_SUFFIX))
-    segments.summarize(new)
     paths = [segment.log_path for segment in removed] + [path for segment in old[1:] for path in segment.paths]
     yield from with_space(segments, partial(_remove_replaced, worker_disk, directory, paths), blocks=True)
     if first.damage and not new.damage:
@@ -238,6 +265,8 @@ def finish_swap(disk: Disk, directory: str, base_offset: int) -> None:
         for name in partition_files(disk, directory):
             if name.endswith(SEGMENT_SUFFIXES) and base_offset < int(name[:20]) < end_offset:
                 disk.remove(f"{directory}/{name}")
+        # Only the `.swap` file shows that these segments are replaced, so their removal must be durable first.
+        disk.sync_directory(directory)
         disk.rename(swap_log, stem + LOG_SUFFIX)
         # Make this rename durable before the indexes are renamed. Otherwise a crash could leave a new index beside the
         # old `.log` file.

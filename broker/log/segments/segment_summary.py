@@ -11,6 +11,9 @@ Big-endian:
 
 A checkpoint writes the file without a sync. An old version describes fewer batches, or a last batch that the segment no
 longer has. So a file that is outdated, damaged or missing only costs reads.
+
+The batches of a compacted segment no longer show which entries its transaction index must have. So its summary is
+synced, and swapped in with it.
 """
 
 from __future__ import annotations
@@ -51,11 +54,15 @@ def decode_summary(data: bytes) -> SegmentSummary | None:
     return SegmentSummary(*_FIELDS.unpack(fields)[1:])
 
 
+def encode_summary(summary: SegmentSummary) -> bytes:
+    fields = _FIELDS.pack(FORMAT_VERSION, *summary)
+    return fields + crc32c(fields).to_bytes(4)
+
+
 def write_summary(disk: Disk, path: str, summary: SegmentSummary) -> None:
     """Overwrite the file in place: ext4 starts to write a file that was truncated as soon as it is closed."""
-    fields = _FIELDS.pack(FORMAT_VERSION, *summary)
     try:
         with closing(disk.filesystem.open(path, create=True)) as file:
-            file.pwrite(fields + crc32c(fields).to_bytes(4), 0)
+            file.pwrite(encode_summary(summary), 0)
     except OSError as error:
         logger.info("could not write %s: %s", path, error)
