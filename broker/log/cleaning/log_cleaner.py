@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from weakref import WeakKeyDictionary
 
@@ -22,7 +22,7 @@ from millstream.broker.event_loop.background import WorkerSteps
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.cleaning.compaction import Compaction
 from millstream.broker.log.cleaning.compaction_rules import MEMORY_BYTES_DEFAULT
-from millstream.broker.log.cleaning.compaction_trigger import Cleanable, cleanable, has_overdue_active
+from millstream.broker.log.cleaning.compaction_trigger import Cleanable, cleanable, first_timestamp, has_overdue_active
 from millstream.broker.log.files.disk import Disk
 from millstream.broker.log.log_config import LONG_MAX
 from millstream.broker.log.log_manager import LogManager
@@ -56,6 +56,9 @@ class _History:
     horizon_ms: int | None = None
     tombstones_due_ms: int = 0
     rolled_ms: int = 0
+    # When the uncompacted segments were first seen with records, by base offset, and whether the log was seen at all.
+    seen_ms: dict[int, int] = field(default_factory=dict)
+    was_seen: bool = False
 
 
 class LogCleaner:
@@ -83,9 +86,22 @@ class LogCleaner:
         """Whether `max.compaction.lag.ms` requires a new segment. Raises StorageError.
 
         That happens at most once in that time. Otherwise records with old timestamps would keep the cleaner busy."""
-        if not has_overdue_active(log, now_ms):
+        if log.config.max_compaction_lag_ms == LONG_MAX or not log.is_open:
             return False
-        return abs(now_ms - self._history(log).rolled_ms) >= log.config.max_compaction_lag_ms
+        history = self._history(log)
+        self._note_active(log, history, now_ms)
+        is_overdue = has_overdue_active(log, now_ms, history.seen_ms)
+        return is_overdue and abs(now_ms - history.rolled_ms) >= log.config.max_compaction_lag_ms
+
+    def _note_active(self, log: PartitionLog, history: _History, now_ms: int) -> None:
+        active, cleaned_offset = log.active, self._logs.files.cleaned_until.get((log.topic, log.partition), 0)
+        first_offset = min(max(cleaned_offset, log.segments[0].base_offset), active.base_offset)
+        history.seen_ms = {offset: seen_ms for offset, seen_ms in history.seen_ms.items() if offset >= first_offset}
+        if active.size_bytes and active.base_offset not in history.seen_ms:
+            # Nothing shows for how long such a record has waited before this process began.
+            may_be_old = not history.was_seen and not 0 <= first_timestamp(active) <= now_ms
+            history.seen_ms[active.base_offset] = 0 if may_be_old else now_ms
+        history.was_seen = True
 
     def roll(self, log: PartitionLog, now_ms: int) -> None:
         """Raises StorageError."""
@@ -159,7 +175,7 @@ class LogCleaner:
         # A compacted offset beyond the log's end means that an operator has restored an older copy of the directory.
         # Compact such a log from its start.
         offset = offset if offset <= log.log_end_offset else 0
-        work = cleanable(log, offset, now_ms, high_watermark, synced_end_offset)
+        work = cleanable(log, offset, now_ms, high_watermark, synced_end_offset, history.seen_ms)
         has_lag = log.config.max_compaction_lag_ms < LONG_MAX
         return replace(
             work,

@@ -9,7 +9,7 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 from support.log import keyed_batch, records_of
 from support.log.batches import NOW_MS
-from support.log.logs import BYTES_PER_KEY, LogOnDisk, run_blocking
+from support.log.logs import BYTES_PER_KEY, DIRECTORY, LogOnDisk, run_blocking
 
 from millstream.broker.log import AppendOrigin, LogConfig
 from millstream.broker.log.log_config import LONG_MAX
@@ -313,3 +313,88 @@ def test_active_segment_is_sealed_after_the_lag_but_not_more_often():
     assert [table.cleaner.must_roll(table.log, NOW_MS + 2 * LAG_MS + ms) for ms in (0, 1)] == [False, True]
     table.log.update_config(CONFIG)
     assert not table.cleaner.must_roll(table.log, 2 * NOW_MS)
+
+
+HOUR_MS = 3_600_000
+
+
+def with_future_record(config=WITH_LAG):
+    """A tombstone follows a record of another key, whose timestamp is an hour ahead."""
+    table = Table(config)
+    table.disk.now_ms = lambda: table.now_ms
+    table.write((b"alice", b"old"), (b"bob", bytes(1000)))
+    table.roll()
+    assert table.compact(NOW_MS + config.min_compaction_lag_ms)
+    table.log.update_config(replace(config, min_cleanable_dirty_ratio=0.9))
+    assert not table.cleaner.must_roll(table.log, NOW_MS)
+    table.append(keyed_batch([(b"carol", b"early")], timestamp=NOW_MS + HOUR_MS))
+    table.write((b"alice", None))
+    return table
+
+
+def test_future_timestamp_does_not_delay_the_erasure_of_another_key_while_records_arrive():
+    table = with_future_record()
+    assert not table.cleaner.must_roll(table.log, NOW_MS)
+    table.now_ms += LAG_MS
+    table.append(keyed_batch([(b"dave", b"new")], timestamp=table.now_ms))
+    assert not table.cleaner.must_roll(table.log, table.now_ms)
+
+    assert table.cleaner.must_roll(table.log, table.now_ms + 1)
+    table.cleaner.roll(table.log, table.now_ms + 1)
+    assert table.compact(table.now_ms + 1)
+
+    assert (b"alice", b"old") not in table.committed()
+
+
+@pytest.mark.parametrize("config", [WITH_LAG, replace(WITH_LAG, min_compaction_lag_ms=LAG_MS)])
+def test_future_timestamp_in_a_closed_segment_neither_delays_nor_hastens_its_compaction(config):
+    table = with_future_record(config)
+    table.roll()
+    assert not table.compact(NOW_MS + LAG_MS - 1)
+    assert table.compact(NOW_MS + LAG_MS + 1)
+    assert (b"alice", b"old") not in table.committed()
+
+
+def test_restart_does_not_begin_the_wait_of_a_future_timestamp_again():
+    table = with_future_record()
+    table.now_ms += LAG_MS + 1
+    table.append(keyed_batch([(b"dave", b"new")], timestamp=table.now_ms))
+    table.restart()
+    assert table.cleaner.must_roll(table.log, table.now_ms)
+
+
+def disks_during_two_compactions():
+    """The merged segment gets a marker whose index entry is dropped, and an entry whose records are dropped."""
+    table, crashed = Table(), []
+    for producer in (1, 2):
+        table.write((b"key", b"aborted"), producer=producer)
+        table.end(producer, ControlType.ABORT)
+        table.write((b"kept %d" % producer, b"x"))
+        table.roll()
+        table.logs.checkpoint(0)
+        table.entries.clear()
+        table.disk.before_operation = lambda name, path: crashed.append(table.disk.snapshot())
+        assert table.compact(NOW_MS)
+        table.disk.before_operation = None
+    return crashed
+
+
+def values_after_start(disk):
+    table = Table()
+    table.disk = disk
+    table.start()
+    return [value for _, value in table.committed()]
+
+
+def test_transaction_index_is_not_doubted_after_a_kill_at_any_step_of_a_compaction(caplog):
+    for disk in disks_during_two_compactions():
+        assert set(values_after_start(disk)) == {b"x"}
+    assert "did not agree" not in caplog.text
+
+
+def test_merged_segment_does_not_return_when_the_power_fails_during_the_renames(caplog):
+    for disk in disks_during_two_compactions():
+        if any(name.endswith(".log.deleted") for name in disk.list(f"{DIRECTORY}/orders-0")):
+            for _ in range(8):
+                assert set(values_after_start(disk.snapshot().power_loss())) == {b"x"}
+    assert not caplog.text
