@@ -27,7 +27,7 @@ from millstream.broker.log.checkpoint.checkpoint_files import BOOT_ID, MAY_LACK_
 from millstream.broker.log.checkpoint.checkpointing import Checkpoint, Checkpoints
 from millstream.broker.log.files.disk import OPEN_FILES_DEFAULT, Disk
 from millstream.broker.log.files.journal_entries import TRUNCATE, encode_owner, encode_truncate
-from millstream.broker.log.files.leftovers import used_bytes
+from millstream.broker.log.files.leftovers import stray_topic_id, used_bytes
 from millstream.broker.log.files.own_files import (
     METADATA_FILE,
     classify_names,
@@ -128,6 +128,8 @@ class LogManager:
         # that it does not assign to this node are then neither renamed nor replaced. `unassigned` has their names.
         self.keeps_unassigned = False
         self.unassigned: list[str] = []
+        # The topics whose deletion the metadata records.
+        self.deleted_topic_ids: Container[bytes] = ()
         # The offline partitions for which `get_or_create` was called.
         self._assigned_offline: set[TopicPartition] = set()
         # Partitions with records in the journal, whose directory was missing or offline at the start, and may return.
@@ -457,8 +459,8 @@ class LogManager:
     def set_aside_strays(self, assigned: Container[TopicIdPartition]) -> None:
         """Close the logs of replicas that are not `assigned` to this node, and rename their directories.
 
-        Their topic was deleted, or the replica was moved, while this node was down. As in Kafka, the files are kept: if
-        the metadata log lost its end, they may be the only copy. An operator can rename them back.
+        Their topic was deleted, or the replica was moved, while this node was down. Unless the metadata records the
+        deletion, the files are kept, because they may be the only copy. An operator can rename them back.
 
         Call `get_or_create` for all assigned replicas first."""
         strays = [log for key, log in self.logs.items() if key not in assigned]
@@ -481,7 +483,7 @@ class LogManager:
     def set_aside_offline(self, topic: str, topic_id: bytes, partition: int) -> None:
         """Rename the directory of a deleted or moved replica if it is offline, so that the journal can be trimmed.
 
-        Its files are kept, as by `set_aside_strays`. Raises StorageError."""
+        Its files are kept or deleted as by `set_aside_strays`. Raises StorageError."""
         if (topic, partition) in self.offline and self._opening.topic_id_of_offline(topic, partition) == topic_id:
             self._set_aside_offline(topic, partition, topic_id)
             self.journalled_without_log.add((topic_id, partition))
@@ -523,14 +525,37 @@ class LogManager:
         """Rename the directory of a replica that could not be opened."""
         key = (topic, partition)
         self.files.forget(key)
-        self._directories.set_aside(topic, partition, topic_id)
+        self._give_up_directory(topic, partition, topic_id)
         self._missing.discard((topic_id, partition))
         self._opening.opened(key)
         self.files.keep_closed_sizes(self.disk, self.offline)
 
     def _set_aside(self, log: PartitionLog) -> None:
         self._forget(log)
-        self._directories.set_aside(log.topic, log.partition, log.topic_id)
+        self._give_up_directory(log.topic, log.partition, log.topic_id)
+
+    def _give_up_directory(self, topic: str, partition: int, topic_id: bytes) -> None:
+        if self.is_topic_deleted(topic_id):
+            self._directories.delete(topic, partition, topic_id, due_ms=0)
+            logger.info("%s is deleted, because its topic was", directory_name(topic, partition))
+        else:
+            self._directories.set_aside(topic, partition, topic_id)
+
+    def is_topic_deleted(self, topic_id: bytes) -> bool:
+        """Whether the metadata proves it. A mirror can bring an id back, which outdated metadata would not show."""
+        return topic_id in self.deleted_topic_ids and not self.keeps_unassigned
+
+    def leftovers_of_deleted_topics(self) -> list[str]:
+        """Returns the replicas that were set aside before their topic was deleted. Pass them to `delete_former`."""
+        leftovers = self.disk.leftovers
+        former = [path for key, paths in leftovers.former.items() if self.is_topic_deleted(key[0]) for path in paths]
+        strays = [
+            path
+            for path in leftovers.paths
+            if (topic_id := stray_topic_id(path)) and self.is_topic_deleted(topic_id)
+            if self._directories.has_topic_id(path, topic_id)
+        ]
+        return sorted(former + strays)
 
     def _forget(self, log: PartitionLog) -> None:
         # Close the log first, so that no worker thread can write to its directory or bring back its entries in the

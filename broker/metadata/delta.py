@@ -79,6 +79,7 @@ class MetadataDelta:
             configs=self._complete_configs(),
             names_by_collision_key=by_collision_key,
             deleted_topic_names=self._topics.deleted_names,
+            deleted_topic_ids=self._topics.deleted_ids,
             features=self._features,
             members=self._members,
             next_producer_id=self._next_producer_id,

@@ -111,6 +111,8 @@ class MetadataImage:
     names_by_collision_key: Mapping[str, str] = field(default_factory=dict)
     # The names of the topics that were deleted last and not created again, as an ordered set, oldest first.
     deleted_topic_names: Mapping[str, None] = field(default_factory=dict)
+    # The names of the topics that were deleted last, by their ids, oldest first. It proves that their files may go.
+    deleted_topic_ids: Mapping[bytes, str] = field(default_factory=dict)
     features: Mapping[str, int] = field(default_factory=dict)
     # Addresses of the nodes of the metadata quorum, by node id.
     members: Mapping[int, tuple[str, int]] = field(default_factory=dict)

@@ -30,10 +30,13 @@ def image_records(image: MetadataImage) -> Iterator[MetadataRecord]:
         yield kinds.MemberRecord(node_id, host, port)
     for broker in image.brokers.values():
         yield _registration_record(broker)
-    for name in image.deleted_topic_names:
-        # Created and removed again. So the name needs no record of its own.
-        yield kinds.TopicRecord(name, ZERO_UUID)
-        yield kinds.RemoveTopicRecord(ZERO_UUID)
+    # Created and removed again, so deleted topics need no record of their own. The names have their own order.
+    for topic_id, name in (
+        *image.deleted_topic_ids.items(),
+        *((ZERO_UUID, name) for name in image.deleted_topic_names),
+    ):
+        yield kinds.TopicRecord(name, topic_id)
+        yield kinds.RemoveTopicRecord(topic_id)
     for topic in image.topics_by_id.values():
         yield from _topic_records(topic)
     for (resource_type, resource_name), values in image.configs.items():

@@ -16,8 +16,9 @@ from millstream.broker.metadata.records import (
     TopicRecord,
 )
 from millstream.broker.topic_names import collision_key, is_internal
+from millstream.protocol import ZERO_UUID
 
-# An image remembers the names of this many deleted topics, which is as many as one request can create.
+# An image remembers names and ids of this many deleted topics, which is as many as one request can create.
 DELETED_NAMES_MAX = 10_000
 
 # The three topic mappings of an image: topics by name, topics by id, and topic names by collision key.
@@ -53,8 +54,9 @@ class TopicsDelta:
         self._base = base
         self._topics: dict[bytes, _TopicInProgress] = {}
         self._removed_ids: dict[bytes, None] = {}
-        # A copy of the image's `deleted_topic_names`, from their first change on.
+        # Copies of the image's `deleted_topic_names` and `deleted_topic_ids`, from their first change on.
         self._deleted_names: dict[str, None] | None = None
+        self._deleted_ids: dict[bytes, str] | None = None
         # Net changes in the order of the records. Filled by `complete`, or by `compare`.
         self.created: list[TopicImage] = []
         self.deleted: list[TopicImage] = []
@@ -69,6 +71,8 @@ class TopicsDelta:
         self._topics[record.topic_id] = _TopicInProgress(record.name, record.topic_id)
         if record.name in self.deleted_names:
             del self._changing_deleted_names()[record.name]
+        if record.topic_id in self.deleted_ids:  # a mirrored topic has the id of its source
+            del self._changing_deleted_ids()[record.topic_id]
 
     def remove(self, topic_id: bytes) -> str:
         """Remove a topic. Returns its name."""
@@ -83,7 +87,17 @@ class TopicsDelta:
         names[name] = None
         if len(names) > DELETED_NAMES_MAX:
             del names[next(iter(names))]
+        if topic_id != ZERO_UUID:  # see snapshot.py
+            ids = self._changing_deleted_ids()
+            ids[topic_id] = name
+            if len(ids) > DELETED_NAMES_MAX:
+                del ids[next(iter(ids))]
         return name
+
+    def _changing_deleted_ids(self) -> dict[bytes, str]:
+        if self._deleted_ids is None:
+            self._deleted_ids = dict(self._base.deleted_topic_ids)
+        return self._deleted_ids
 
     def _changing_deleted_names(self) -> dict[str, None]:
         if self._deleted_names is None:
@@ -160,6 +174,10 @@ class TopicsDelta:
     @property
     def deleted_names(self) -> Mapping[str, None]:
         return self._base.deleted_topic_names if self._deleted_names is None else self._deleted_names
+
+    @property
+    def deleted_ids(self) -> Mapping[bytes, str]:
+        return self._base.deleted_topic_ids if self._deleted_ids is None else self._deleted_ids
 
     def complete(self) -> TopicMaps:
         base = self._base

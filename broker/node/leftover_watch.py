@@ -1,7 +1,8 @@
 """Reports the disk space that repairs have left in use, and deletes the former directories of failed replicas.
 
 A former directory is deleted if its topic is deleted, if it has no records, or if the replica is in sync and has
-durable copies of them all. The files decide that, so a restart changes nothing. All other leftovers are the operator's.
+durable copies of them all. The files decide that, so a restart changes nothing. A replica that is no longer assigned
+to this node is deleted with its topic, too. All other leftovers are the operator's.
 """
 
 from __future__ import annotations
@@ -60,6 +61,9 @@ class LeftoverWatch:
             for index in range(len(topic.partitions)):
                 for path in sorted(self._leftovers.former.get((topic.topic_id, index), ())):
                     self._delete(path)
+        if image.deleted_topic_ids is not delta.base.deleted_topic_ids:
+            for path in self._logs.leftovers_of_deleted_topics():
+                self._delete(path)
 
     async def delete_copied(self) -> None:
         now_ms = self._partitions.clock.monotonic_ms

@@ -138,6 +138,10 @@ class ReplicaLogs:
         work = self._logs.blocking_part(topic, index)
         return None if work is None else self._checkpoint_writes.submit(work)
 
+    def note_deleted_topics(self, topic_ids: Container[bytes]) -> None:
+        """The replicas of these topics are deleted instead of being set aside."""
+        self._logs.deleted_topic_ids = topic_ids
+
     def set_aside_former(self, topics: Iterable[TopicImage]) -> Steps[None]:
         """Make room for new topics that have the names of those which were deleted while this node was down."""
         for topic in topics:

@@ -84,6 +84,7 @@ def _referents(instance: object) -> list[object]:
         return [instance.__closure__, instance.__defaults__]
     referents = gc.get_referents(instance)
     if isinstance(instance, MetadataImage):
-        return [each for each in referents if each is not instance.deleted_topic_names]  # up to `DELETED_NAMES_MAX`
+        limited = id(instance.deleted_topic_names), id(instance.deleted_topic_ids)  # up to `DELETED_NAMES_MAX`
+        return [each for each in referents if id(each) not in limited]
     # The garbage collector omits keys that are strings.
     return [*referents, *instance] if isinstance(instance, dict) else referents

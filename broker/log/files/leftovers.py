@@ -20,6 +20,7 @@ UNCOMPARED_SUFFIX = "-uncompared-stray"
 FORMER_SUFFIX = "-failed-stray"
 LEFTOVER_FILE_SUFFIXES = (".damaged", ".set-aside")
 _FORMER = re.compile(r".+-([0-9]+)\.([0-9a-f]{32})(-[0-9]+)?" + FORMER_SUFFIX)
+_STRAY = re.compile(r".+-[0-9]+\.([0-9a-f]{32})(-[0-9]+)?-stray")
 
 
 class Leftovers:
@@ -29,7 +30,7 @@ class Leftovers:
 
     def __init__(self) -> None:
         self.paths: set[str] = set()
-        # The former directories of each replica. Only these are ever deleted without an operator.
+        # The former directories of each replica.
         self.former: dict[TopicIdPartition, set[str]] = {}
 
     def add(self, path: str) -> None:
@@ -46,6 +47,12 @@ class Leftovers:
 def _replica_of(path: str) -> TopicIdPartition | None:
     found = _FORMER.fullmatch(path)
     return None if found is None else (bytes.fromhex(found[2]), int(found[1]))
+
+
+def stray_topic_id(path: str) -> bytes | None:
+    """The topic id in the name of a plain `-stray` directory. None for other leftovers."""
+    found = _STRAY.fullmatch(path)
+    return None if found is None else bytes.fromhex(found[1])
 
 
 def leftover_partition(path: str) -> str:

@@ -11,7 +11,8 @@ The creation id tells apart the directories that one replica had. If a directory
 journal and the checkpoint files describe the one that replaced it meanwhile. See replay.py.
 
 The directory of a deleted partition is renamed to `<topic>-<partition>.<topic id>-delete` and removed later. A replica
-that is not assigned to this node is renamed to `…-stray`; the operator decides whether to remove it.
+that is not assigned to this node is renamed to `…-stray`. It stays until the deletion of its topic, or until
+an operator removes it.
 """
 
 from __future__ import annotations
@@ -330,8 +331,15 @@ class PartitionDirectories:
         except CorruptionError:
             self._disk.write_new(path, [encode_metadata(topic_id, creation_id)])
 
+    def has_topic_id(self, directory: str, topic_id: bytes) -> bool:
+        """A directory that was in the way of a new log has that log's topic id in its name, whatever it contains."""
+        path = f"{directory}/{METADATA_FILE}"
+        with suppress(StorageError):
+            return decode_metadata(self._disk.read_all(path), path) == topic_id
+        return False
+
     def delete_former(self, path: str) -> None:
-        """Delete a directory that `set_aside_failed` has renamed. Raises StorageError."""
+        """Delete a directory that was set aside. Raises StorageError."""
         name, _, ending = path.rpartition(".")
         targets = (f"{name}.{ending.partition('-')[0]}-{number}{DELETE_SUFFIX}" for number in count(1))
         target = next(each for each in targets if not self._disk.exists(each))

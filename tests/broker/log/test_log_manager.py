@@ -412,3 +412,26 @@ def test_copy_of_a_directory_is_not_served_instead_of_it(
     assert (on_disk.log.directory, on_disk.log.log_end_offset) == (original, 2)
     assert f"{DIRECTORY}/{name} is a copy of {original}" in caplog.text
     assert on_disk.disk.exists(f"{DIRECTORY}/{name}")
+
+
+def test_replica_of_a_deleted_topic_stays_when_the_metadata_may_be_old() -> None:
+    """A mirror may have brought the id back since."""
+    on_disk = LogOnDisk()
+    on_disk.logs.deleted_topic_ids, on_disk.logs.keeps_unassigned = {TOPIC_ID}, True
+    on_disk.logs.set_aside_strays(set())
+    assert on_disk.disk.exists(f"{DIRECTORY}/{TOPIC}-0")
+
+
+def test_stray_is_not_deleted_with_the_topic_that_only_took_its_place() -> None:
+    on_disk, other_id = LogOnDisk(), b"o" * 16
+    on_disk.append(batch(b"a"))
+    on_disk.logs.set_aside_strays(set())
+    on_disk.logs.deleted_topic_ids = {TOPIC_ID}
+    [stray] = on_disk.logs.leftovers_of_deleted_topics()
+    on_disk.disk.rename(stray, f"{DIRECTORY}/{TOPIC}-0")
+
+    on_disk.logs.get_or_create(TOPIC, other_id, 0)
+    on_disk.logs.deleted_topic_ids = {other_id}
+
+    assert [name for name in on_disk.disk.list(DIRECTORY) if name.endswith(f"{other_id.hex()}-stray")]
+    assert not on_disk.logs.leftovers_of_deleted_topics()

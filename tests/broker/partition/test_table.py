@@ -220,7 +220,8 @@ def test_journal_does_not_wait_for_an_offline_replica_that_was_deleted_or_moved(
 
         assert len(table.offline) == 0
         assert logs.checkpoint(9) == 9
-        assert [name for name in disk.list(logs.data_directory) if name.endswith("-stray")]
+        [renamed] = [name for name in disk.list(logs.data_directory) if name.startswith(TOPIC)]
+        assert renamed.endswith("-delete" if is_deleted else "-stray")
 
 
 def test_nothing_is_kept_of_deleted_topics():

@@ -389,7 +389,7 @@ def delete_topics(
     Internal topics, `_schemas` and the topics with the progress of mirrors need their names and a confirmation.
     `millstream topics list --matching` shows what --matching would delete.
 
-    A broker that is down meanwhile keeps its copies, in directories whose names end with `-stray`.
+    A broker that is down meanwhile deletes its copies when it returns.
 
     \b
     Examples:

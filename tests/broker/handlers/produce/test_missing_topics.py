@@ -64,3 +64,17 @@ def test_node_that_gets_a_snapshot_knows_the_newest_deleted_names_in_order():
     finish(other.replace(records, offset))
 
     assert list(other.image.deleted_topic_names) == names[2:]
+
+
+def test_snapshot_has_the_ids_of_deleted_topics_unless_a_mirror_has_brought_them_back():
+    gone, replaced, back = (bytes([number]) * 16 for number in (1, 2, 3))
+    controller, other = MetadataPublisher(), MetadataPublisher()
+    topics = {gone: "gone", replaced: "replaced", back: "back"}
+    finish(controller.apply([[TopicRecord(name, each), RemoveTopicRecord(each)] for each, name in topics.items()], 1))
+    finish(controller.apply([[TopicRecord("replaced", b"n" * 16), TopicRecord("back", back)]], 2))
+
+    offset, records = decode_snapshot(encode_snapshot(controller.image))
+    finish(other.replace(records, offset))
+
+    assert other.image == controller.image
+    assert list(other.image.deleted_topic_ids) == [gone, replaced]
