@@ -586,7 +586,9 @@ def test_compaction_reads_new_records_twice_and_compacted_ones_once() -> None:
     compaction.run()
 
     sealed = on_disk.log.segments[:-1]
-    assert Counter(reads) == {each.log_path: 1 + (each.base_offset >= work.first_dirty_offset) for each in sealed}
+    expected = {each.log_path: 1 + (each.base_offset >= work.first_dirty_offset) for each in sealed}
+    for_summaries = {path: 2 for path in reads if path.endswith(".log.cleaned")}  # the last headers of each new file
+    assert Counter(reads) == expected | for_summaries
 
 
 @pytest.mark.parametrize("position", [0, 7, 8, 11, 12, 15, 16, 17, 22, 26, 60, 70])

@@ -1,4 +1,4 @@
-"""No batch is served from a file later than two seconds after its check, whoever has written or read it before."""
+"""No batch is served from a file later than two seconds after its check, however it was written or read before."""
 
 from __future__ import annotations
 
