@@ -121,6 +121,7 @@ class TransactionalProducer:
         self._transactional_id = transactional_id
         self._sequences: dict[TopicPartition, int] = {}
         self._added: set[TopicPartition] = set()
+        self._connection: Connection | None = None
         self.producer_id, self._producer_epoch = client.retry(self._initialize, interval_s=RETRY_S)
 
     def add(self, partitions: Set[TopicPartition]) -> Written:
@@ -293,7 +294,10 @@ class TransactionalProducer:
         check(response.error_code, None, about=f"cannot commit a transaction of {self._transactional_id}")
 
     def _coordinator(self) -> Connection:
-        return self._client.transaction_coordinator(self._transactional_id)
+        """The coordinator is looked up again only after an error, because each request costs a round trip."""
+        if self._connection is None or self._client.retrying or not self._connection.is_usable:
+            self._connection = self._client.transaction_coordinator(self._transactional_id)
+        return self._connection
 
 
 def encode_records(

@@ -134,7 +134,7 @@ async def _command(visitor: Visitor, command: Command) -> bytes:
 
 def mirrors_page(mirrors: Sequence[MirrorStatus]) -> Html:
     if mirrors:
-        columns = ("Mirror", "Source", "State", "#Topics", "#Lag", "#Behind", "#Lost offsets")
+        columns = ("Mirror", "Other cluster", "State", "#Topics", "#Lag", "#Behind", "#Lost offsets")
         content = join(table(columns, map(_mirror_row, mirrors[:ROWS_MAX])), _rest(len(mirrors)))
     else:
         content = element(
@@ -155,7 +155,11 @@ def _mirror_row(mirror: MirrorStatus) -> Sequence[object]:
     totals = mirror.totals or Totals()
     state: Html | str
     if mirror.problem:
-        state = element("span", "source not reachable", class_="state bad", title=mirror.problem)
+        state = element(
+            "span", f"{_other_side(mirror).lower()} not reachable", class_="state bad", title=mirror.problem
+        )
+    elif mirror.warning:
+        state = element("span", "name used twice", class_="state bad", title=mirror.warning)
     else:
         state = _states(totals)
     return (
@@ -165,6 +169,14 @@ def _mirror_row(mirror: MirrorStatus) -> Sequence[object]:
         number(totals.topics),
         *_numbers(totals),
     )
+
+
+def _is_outgoing(mirror: MirrorStatus) -> bool:
+    return mirror.settings.get("mirror.direction") == "out"
+
+
+def _other_side(mirror: MirrorStatus) -> str:
+    return "Target" if _is_outgoing(mirror) else "Source"
 
 
 def _numbers(totals: Totals) -> tuple[str, str, str]:
@@ -196,7 +208,9 @@ def mirror_page(mirror: MirrorStatus, *, can_change: bool, skip: int = 0) -> Htm
     totals = mirror.totals or Totals()
     partitions = [(topic, each) for topic in mirror.topics for each in topic.partitions]
     lag, behind, lost = _numbers(totals)
-    columns = ("Topic", "#Partition", "State", "#Lag", "#Behind", "#End here", "#End there", "#Lost")
+    ends = ("#Sent up to", "#End here") if _is_outgoing(mirror) else ("#End here", "#End there")
+    columns = ("Topic", "#Partition", "State", "#Lag", "#Behind", *ends, "#Lost")
+    sentences = [each for each in (mirror.problem, mirror.warning) if each]
     events = [(topic.name, each.partition, event) for topic, each in partitions for event in each.events]
     return page(
         mirror.name,
@@ -204,9 +218,9 @@ def mirror_page(mirror: MirrorStatus, *, can_change: bool, skip: int = 0) -> Htm
         element("h1", mirror.name),
         element(
             "div",
-            problems([mirror.problem]) if mirror.problem else None,
+            problems(sentences) if sentences else None,
             fact_list(
-                ("Source", mirror.bootstrap_servers or UNKNOWN),
+                (_other_side(mirror), mirror.bootstrap_servers or UNKNOWN),
                 ("Lag", lag),
                 ("Behind", behind),
                 ("Lost offsets", lost),
@@ -229,7 +243,7 @@ def mirror_page(mirror: MirrorStatus, *, can_change: bool, skip: int = 0) -> Htm
             id="live",
             data_refresh=REFRESH_S,
         ),
-        _change_form(mirror) if can_change else None,
+        _change_form(mirror) if can_change and not _is_outgoing(mirror) else None,
         section="mirrors",
     )
 

@@ -14,15 +14,27 @@ from urllib.parse import urlsplit
 
 from millstream.broker.client.client import Bootstrap, parse_addresses
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.mirrors import TABLE_TOPIC
+from millstream.broker.client.sites import SITE_TOPIC, SITE_TOPICS
 from millstream.broker.config import BrokerConfig, ConfigError, Definition
-from millstream.broker.config.definition import definitions_of, integer, listing, long, setting, string, unknown_name
+from millstream.broker.config.definition import (
+    boolean,
+    definitions_of,
+    integer,
+    listing,
+    long,
+    setting,
+    string,
+    unknown_name,
+)
 from millstream.broker.config.listeners import SECURITY_PROTOCOLS
-from millstream.broker.metadata import SCHEMAS
+from millstream.broker.metadata import MERGING_MIN_LEVEL, METADATA_VERSION, SCHEMAS, MetadataImage, finalized
 from millstream.broker.patterns import name_matcher
 from millstream.broker.security.client_config import client_security
 from millstream.broker.topic_names import topic_name_problem
 from millstream.protocol.config_numbers import ConfigType
 from millstream.protocol.errors import KafkaError
+from millstream.protocol.records import Compression
 
 CLIENT_ID = "millstream-mirror"
 STALLED_AFTER_ERROR_S = 5.0
@@ -34,6 +46,23 @@ _SECRET = re.compile(r"pass|secret|jaas|keystore\.key|token|credential|private|u
 # Prefixes of the settings of a Kafka client that say how to connect. Others are refused, because they would have no
 # effect.
 _CONNECTION = ("security.protocol", "sasl.", "ssl.")
+MERGE = "mirror.merge"
+# The settings that only outgoing mirrors have. A node of 0.13.0 runs no mirror with one of them.
+_OUTGOING = (MERGE, "compression.type", "linger.ms")
+# A site's link is often metered, and often down. Every consumer can read gzip.
+_MERGE_DEFAULTS = {"compression.type": "gzip", "linger.ms": "5000", "mirror.failed.retry.max.backoff.ms": "30000"}
+# The settings that would have no effect on a merging mirror.
+_NOT_FOR_MERGE = (
+    "groups.include",
+    "groups.exclude",
+    "acls.include",
+    "topic.properties.exclude",
+    "fetch.min.bytes",
+    "fetch.response.max.bytes",
+    "mirror.start.time",
+    "mirror.start.records",
+    "mirror.unclean.leader.election.enable",
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -109,6 +138,18 @@ class MirrorSettings:
         choices=("in", "out"),
     )
 
+    mirror_merge: bool = boolean(
+        False, "With `true`, an outgoing mirror appends to topics that other sites write, too. It cannot be changed."
+    )
+    compression_type: str = string(
+        "producer",
+        "The codec with which an outgoing mirror sends records. With `producer`, they keep theirs.",
+        choices=("producer", "none", "gzip", "snappy", "lz4", "zstd"),
+    )
+    linger_ms: int = integer(
+        0, "How long an outgoing mirror collects a few new records after a transaction.", minimum=0, maximum=3_600_000
+    )
+
     mirror_topic_prefix: str = string(
         "",
         "Copies have the names of their sources after this prefix, such as `east.`. It cannot be changed later.",
@@ -134,7 +175,18 @@ class MirrorSettings:
         """A function that tests by name whether a topic is copied. Raises KafkaError INVALID_REGULAR_EXPRESSION."""
         # If schemas are copied, the registry's topic is excluded, because the receiving registry writes it itself.
         excluded = [self.topics_exclude, re.escape(SCHEMAS)] if self.schema_registry_url else [self.topics_exclude]
+        if self.mirror_merge:  # both kinds of topics have one writer
+            excluded += [re.escape(SCHEMAS), SITE_TOPICS.pattern]
         return matcher(self.topics_include, ",".join(excluded))
+
+    @property
+    def codec(self) -> Compression | None:
+        """The codec of `compression.type`. None if records keep theirs."""
+        return None if self.compression_type == "producer" else Compression[self.compression_type.upper()]
+
+    def table_topic(self, name: str) -> str:
+        """The topic at the target in which the outgoing mirror `name` notes what it has sent."""
+        return (SITE_TOPIC if self.mirror_merge else TABLE_TOPIC).format(name)
 
     @cached_property
     def includes_group(self) -> Callable[[str], bool]:
@@ -148,9 +200,11 @@ class MirrorSettings:
     def stalled_s(self, problem: str) -> float:
         """The seconds without progress after which an incomplete partition counts as stalled.
 
-        It is fetch.wait.max.ms plus request.timeout.ms. A known `problem` caps the latter at STALLED_AFTER_ERROR_S."""
+        It is the sum of fetch.wait.max.ms, linger.ms and request.timeout.ms. A known `problem` leaves out linger.ms,
+        and caps the timeout at STALLED_AFTER_ERROR_S."""
         timeout_s = self.request_timeout_ms / 1000
-        return self.fetch_wait_max_ms / 1000 + (min(timeout_s, STALLED_AFTER_ERROR_S) if problem else timeout_s)
+        rest_s = min(timeout_s, STALLED_AFTER_ERROR_S) if problem else timeout_s + self.linger_ms / 1000
+        return self.fetch_wait_max_ms / 1000 + rest_s
 
     def target_name(self, topic: str) -> str:
         """The name that the copy of this topic has."""
@@ -183,6 +237,8 @@ def parse_settings(texts: Mapping[str, str]) -> MirrorSettings:
         require_known(name)
         if name in DEFINITIONS:
             values[DEFINITIONS[name].attribute] = DEFINITIONS[name].parse(text)
+    for name, text in _MERGE_DEFAULTS.items() if values.get("mirror_merge") else ():
+        values.setdefault(DEFINITIONS[name].attribute, DEFINITIONS[name].parse(text))
     for definition in DEFINITIONS.values():
         if definition.default is None:
             values.setdefault(definition.attribute, None)
@@ -193,6 +249,7 @@ def parse_settings(texts: Mapping[str, str]) -> MirrorSettings:
         raise ConfigError(
             "bootstrap.servers is missing: the address of a broker of the source", key="bootstrap.servers"
         )
+    _require_effect(settings)
     prefix = settings.mirror_topic_prefix
     if prefix and (prefix.startswith("__") or topic_name_problem(f"{prefix}x") is not None):
         raise ConfigError(
@@ -215,6 +272,32 @@ def parse_settings(texts: Mapping[str, str]) -> MirrorSettings:
     except ClientError as error:
         raise ConfigError(str(error), key=None) from None
     return settings
+
+
+def _require_effect(settings: MirrorSettings) -> None:
+    """Raises ConfigError for a setting that this kind of mirror would ignore."""
+    for name in settings.texts:
+        if name in _OUTGOING and settings.mirror_direction != "out":
+            raise ConfigError(f"{name} is only for mirrors that copy to another cluster (--to)", key=name)
+        if name in _NOT_FOR_MERGE and settings.mirror_merge:
+            raise ConfigError(f"{name} has no effect on a merging mirror, which only appends records", key=name)
+    if settings.mirror_merge and settings.schema_registry_url:
+        raise ConfigError(
+            "a merging mirror copies no schemas, because the registries of two sites give one id to different schemas. "
+            "Let the producers use the registry of the centre, and give --schema-registry ''",
+            key="schema.registry.url",
+        )
+
+
+def require_level(settings: MirrorSettings, image: MetadataImage) -> None:
+    """Raises ConfigError if the cluster may still have nodes that cannot run a mirror with these settings."""
+    for name in _OUTGOING:
+        if name in settings.texts and finalized(image)[METADATA_VERSION] < MERGING_MIN_LEVEL:
+            raise ConfigError(
+                f"{name} needs {METADATA_VERSION} {MERGING_MIN_LEVEL}. When all nodes run this release, and you will "
+                "not return to the previous one, run `millstream features upgrade --execute`",
+                key=name,
+            )
 
 
 def require_named_token(settings: MirrorSettings, config: BrokerConfig) -> None:

@@ -392,7 +392,9 @@ async def _sync_outgoing(mirrors: Mirrors, name: str, settings: MirrorSettings) 
     )
     if status.problem:
         outcome.messages.append(f"Problem: {status.problem}")
-    if not outcome.refusals:
+    if status.warning:
+        outcome.messages.append(f"Warning: {status.warning}.")
+    if not outcome.refusals and not settings.mirror_merge:
         outcome.differences = await _spot_check(mirrors, name, status.topics, outcome)
     return outcome
 

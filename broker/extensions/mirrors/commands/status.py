@@ -257,7 +257,7 @@ def _merged(
         known = statuses.get(status.name)
         if known is None:
             continue
-        known.problem = known.problem or status.problem
+        known.problem, known.warning = known.problem or status.problem, known.warning or status.warning
         if status.node_id >= 0:
             known.node_id, known.refreshed_ms, known.skipped = status.node_id, status.refreshed_ms, status.skipped
         if known.settings.get("mirror.direction") == "out":

@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.mirrors import TABLE_TOPIC, mirrored_topics
+from millstream.broker.client.mirrors import mirrored_topics
 from millstream.broker.config import ConfigError
 from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.metadata import MetadataImage, is_internal
@@ -59,6 +59,6 @@ def sent_to(image: MetadataImage, cluster_id: str) -> set[str]:
         with suppress(ConfigError):
             settings = parse_settings(mirror.settings)
             topics = [topic for topic in image.topics_by_name if not is_internal(topic)]
-            found.add(TABLE_TOPIC.format(mirror.name))
+            found.add(settings.table_topic(mirror.name))
             found |= {settings.target_name(topic) for topic in topics if settings.includes_topic(topic)}
     return found

@@ -73,6 +73,8 @@ class GroupRefresher:
             client.abandon()
 
     def _run(self) -> None:
+        if self._settings.mirror_merge:
+            return  # the groups of a centre are its own
         run_on_any_core()
         wait_s = 2 * self._settings.mirror_metadata_refresh_interval_ms / 1000 + OFFER_S_MAX
         while True:

@@ -14,6 +14,7 @@ run the mirror for a moment, the transactional id fences the former one.
 | `groups.py` | settings and translated offsets of groups, on a second thread |
 | `records.py` | committed records as batches of a producer |
 | `offsets.py` | the table of offsets |
+| `merging.py`, `site_table.py` | what differs if many sites write the same topics |
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ import logging
 import threading
 import time
 from contextlib import suppress
+from functools import partial
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
@@ -33,9 +35,11 @@ from millstream.broker.client.transactional_producer import BatchRefused
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.extensions.mirrors.daemon_thread import in_daemon_thread
 from millstream.broker.extensions.mirrors.outgoing.groups import GroupRefresher, copy_all_but_topics
+from millstream.broker.extensions.mirrors.outgoing.merging import MergingSession
 from millstream.broker.extensions.mirrors.outgoing.offsets import read_current_table
-from millstream.broker.extensions.mirrors.outgoing.rounds import Lasting, NeedsLongerTransactions, SentPartition
+from millstream.broker.extensions.mirrors.outgoing.rounds import Lasting, MustReconnect, SentPartition
 from millstream.broker.extensions.mirrors.outgoing.session import OutgoingSession
+from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable
 from millstream.broker.extensions.mirrors.outgoing.topics import copy_topic_settings, sent_topics
 from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.settings import CLIENT_ID, STALLED_AFTER_ERROR_S, MirrorSettings
@@ -71,6 +75,7 @@ class Outgoing:
         self._left_out: frozenset[TopicPartition] = frozenset()
         self._groups = GroupRefresher(mirror.name, settings, services)
         self._lasting = Lasting(memory)
+        self._site = SiteTable(mirror.name, services.cluster_id, services.node_id) if settings.mirror_merge else None
         self._session: OutgoingSession | None = None
         # The progress of the partitions in the last session that had any. The status shows it until a new session
         # begins.
@@ -118,6 +123,7 @@ class Outgoing:
             node_id=self._services.node_id,
             refreshed_ms=self._refreshed_ms,
             problem=problem,
+            warning=self._site.warning if self._site else "",
             skipped=[*self._skipped, *self._groups.skipped],
             topics=list(topics.values()),
         )
@@ -167,7 +173,7 @@ class Outgoing:
             self._session = None
             try:
                 self._copy_until_error()
-            except (BatchRefused, NeedsLongerTransactions):
+            except (BatchRefused, MustReconnect):
                 # Reset the backoff (1 is added below). Only the affected partition waits longer, and its status says
                 # why.
                 failures = -1
@@ -185,8 +191,8 @@ class Outgoing:
     def _copy_until_error(self) -> None:
         own, target = own_client(self._services, CLIENT_ID), Client(self._settings.bootstrap)
         self._clients = [own, target]
-        self._session = OutgoingSession(
-            self._mirror.name,
+        begin = partial(MergingSession, self._site) if self._site else partial(OutgoingSession, self._mirror.name)
+        self._session = begin(
             self._settings,
             own=own,
             target=target,
@@ -232,13 +238,14 @@ async def sync_now(
     def sync() -> dict[TopicPartition, int]:
         own, target = own_client(services, CLIENT_ID), Client(settings.bootstrap)
         try:
-            table = read_current_table(target, name, image)
+            table = {} if settings.mirror_merge else read_current_table(target, name, image)
             # Use the high watermarks, because acknowledged records behind an open transaction must be copied, too.
             ends = list_offsets(own, partitions, LATEST)
-            send_schemas(name, settings, image, own, skip)
-            topics = sorted({one[0] for one in partitions})
-            copy_topic_settings(settings, describe_topics_configs(own, topics), skip, target)
-            copy_all_but_topics(settings, topics, table, skip, own, target)
+            if not settings.mirror_merge:
+                send_schemas(name, settings, image, own, skip)
+                topics = sorted({one[0] for one in partitions})
+                copy_topic_settings(settings, describe_topics_configs(own, topics), skip, target)
+                copy_all_but_topics(settings, topics, table, skip, own, target)
             return {one: found.offset for one, found in ends.items()}
         finally:
             own.close()

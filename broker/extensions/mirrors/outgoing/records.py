@@ -3,17 +3,19 @@
 Transaction markers and aborted records are left out. A large batch without gaps is copied as it is, still compressed:
 only its header is rewritten for the new producer. Small batches are joined, because a Produce request can carry only
 one batch for each partition. That includes batches with different codecs, as a topic with several producers has them.
-Batches above the target's size limit are split.
+Batches above the target's size limit are split. A batch is also decoded if it must get another codec, or a header.
 """
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from millstream.broker.client.consumer import DECOMPRESSED_BYTES_MAX, AbortedRecords, complete_batches
+from millstream.protocol import TopicPartition
 from millstream.protocol.messages.fetch import PartitionData
 from millstream.protocol.records import (
     RECORD_BATCH_HEADER_SIZE,
@@ -21,6 +23,7 @@ from millstream.protocol.records import (
     BatchHeader,
     Buffer,
     Compression,
+    Header,
     Record,
     assemble,
     build_batch,
@@ -40,6 +43,8 @@ BATCH_BYTES_MAX = 2**31 - 1
 # The most that a record, or one of its headers, needs besides its content.
 RECORD_OVERHEAD_BYTES = 32
 HEADER_OVERHEAD_BYTES = 10
+# The memory of the objects of a decoded record.
+RECORD_OBJECT_BYTES = 250
 
 
 class Run(NamedTuple):
@@ -48,6 +53,16 @@ class Run(NamedTuple):
     source: int
     target: int
     records: int
+
+
+class Form(NamedTuple):
+    """How records are sent. Without a `codec`, they keep theirs. `OutgoingBatch.divided` adds the `headers`."""
+
+    codec: Compression | None = None
+    headers: tuple[Header, ...] = ()
+
+
+UNCHANGED = Form()
 
 
 @dataclass(slots=True)
@@ -122,6 +137,24 @@ class OutgoingBatch:
         self.records.append(record)
         self.size_bytes += size_bytes
 
+    def divided(
+        self, destination: Callable[[bytes | None], TopicPartition], headers: Sequence[Header]
+    ) -> dict[TopicPartition, OutgoingBatch]:
+        """Copies of the decoded records with further headers, by the destination of their keys."""
+        parts: dict[TopicPartition, OutgoingBatch] = {}
+        for each in self.records:
+            if (part := parts.get(one := destination(each.key))) is None:
+                part = parts[one] = OutgoingBatch(self.compression)
+            part.records.append(Record(0, each.timestamp, each.key, each.value, [*each.headers, *headers]))
+        for part in parts.values():
+            part.size_bytes += sum(map(_size_of, part.records))
+        return parts
+
+    def extend(self, part: OutgoingBatch) -> None:
+        """Append the records of a result of `divided`."""
+        self.records += part.records
+        self.size_bytes += part.size_bytes - RECORD_BATCH_HEADER_SIZE
+
 
 @dataclass(slots=True)
 class CommittedBatches:
@@ -133,12 +166,22 @@ class CommittedBatches:
     next_offset: int
     leader_epoch: int = -1
 
+    @property
+    def memory_bytes(self) -> int:
+        return sum([batch.size_bytes + len(batch.records) * RECORD_OBJECT_BYTES for batch in self.batches])
 
-def committed_batches(data: PartitionData, start: int, batch_bytes_max: int = BATCH_BYTES_MAX) -> CommittedBatches:
+
+def committed_batches(
+    data: PartitionData,
+    start: int,
+    batch_bytes_max: int = BATCH_BYTES_MAX,
+    form: Form = UNCHANGED,
+    memory_bytes: int = sys.maxsize,
+) -> CommittedBatches:
     """Turn the committed records of a fetch response, from offset `start` on, into batches for the target.
 
     A batch exceeds `batch_bytes_max` only if it has a single record. If the response ends with an incomplete batch,
-    that batch is left for the next fetch."""
+    that batch is left for the next fetch. So are all batches after those that fill `memory_bytes`."""
     aborted = AbortedRecords(data.aborted_transactions or ())
     buffer: Buffer = data.records or b""
     batches: list[OutgoingBatch] = []
@@ -146,15 +189,17 @@ def committed_batches(data: PartitionData, start: int, batch_bytes_max: int = BA
     for position, end in complete_batches(buffer):
         if is_legacy(buffer, position):
             found = read_message_set(buffer[position:end], decompressed_bytes_max=DECOMPRESSED_BYTES_MAX).records
-            _join(batches, [each for each in found if each.offset >= start], None, batch_bytes_max)
+            _join(batches, [each for each in found if each.offset >= start], None, batch_bytes_max, form)
             result.next_offset = max(result.next_offset, found[-1].offset + 1)
             continue
         header = read_batch_header(buffer, position)
         verify_crc(buffer, position, header)
         if not aborted.contain(buffer, position, header) and not header.is_control and header.record_count:
-            _add(batches, buffer[position:end], header, start, batch_bytes_max)
+            memory_bytes -= _add(batches, buffer[position:end], header, start, batch_bytes_max, form)
         result.next_offset = max(result.next_offset, header.next_offset)
         result.leader_epoch = header.partition_leader_epoch
+        if memory_bytes <= 0:
+            break
     return result
 
 
@@ -163,26 +208,32 @@ def batches_of(records: list[Record], batch_bytes_max: int) -> list[OutgoingBatc
 
     A single record above the limit is compressed. It can only have fitted into its original log in compressed form."""
     batches: list[OutgoingBatch] = []
-    _join(batches, records, None, batch_bytes_max)
+    _join(batches, records, None, batch_bytes_max, UNCHANGED)
     for batch in batches:
         if batch.size_bytes > batch_bytes_max:
             batch.compression = Compression.GZIP
     return batches
 
 
-def _add(batches: list[OutgoingBatch], batch: Buffer, header: BatchHeader, start: int, bytes_max: int) -> None:
+def _add(
+    batches: list[OutgoingBatch], batch: Buffer, header: BatchHeader, start: int, bytes_max: int, form: Form
+) -> int:
+    """Add a stored batch to `batches`. Returns about how much memory that takes."""
     is_complete = header.record_count == header.last_offset_delta + 1 and header.base_offset >= start
     # With LogAppendTime or a delete horizon, the header changes the records' timestamps, so the batch must be decoded.
     has_timestamps = not header.is_log_append_time and not header.has_delete_horizon
-    may_stay = is_complete and has_timestamps and header.size_bytes <= bytes_max
+    has_form = not form.headers and form.codec in (None, header.compression)
+    may_stay = is_complete and has_timestamps and has_form and header.size_bytes <= bytes_max
     if not may_stay or header.size_bytes < WHOLE_BYTES_MIN:
         found = read_records(batch, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)
         # Join a small batch with others only if its uncompressed records fit the size limit. If they do not, send the
         # compressed batch as it is, because joining would split it needlessly.
-        if not may_stay or sum(map(_size_of, found)) <= min(bytes_max, JOINED_BYTES_MAX):
-            _join(batches, [each for each in found if each.offset >= start], header, bytes_max)
-            return
+        size_bytes = sum(map(_size_of, found))
+        if not may_stay or size_bytes <= min(bytes_max, JOINED_BYTES_MAX):
+            _join(batches, [each for each in found if each.offset >= start], header, bytes_max, form)
+            return size_bytes + len(found) * RECORD_OBJECT_BYTES
     batches.append(_whole(header, batch[RECORD_BATCH_HEADER_SIZE:]))
+    return header.size_bytes
 
 
 def _size_of(record: Record) -> int:
@@ -205,16 +256,22 @@ def _whole(header: BatchHeader, block: Buffer) -> OutgoingBatch:
     )
 
 
-def _join(batches: list[OutgoingBatch], records: list[Record], header: BatchHeader | None, bytes_max: int) -> None:
+def _join(
+    batches: list[OutgoingBatch], records: list[Record], header: BatchHeader | None, bytes_max: int, form: Form
+) -> None:
     """Add records to the last of `batches`, or to new ones.
 
     `header` is that of the batch that has the records, if there is one."""
-    compression = Compression.NONE if header is None else header.compression
+    stored = Compression.NONE if header is None else header.compression
+    compression = stored if form.codec is None else form.codec
+    added_bytes = sum(HEADER_OVERHEAD_BYTES + len(name) + len(value or b"") for name, value in form.headers)
     origin = (-1, -1) if header is None else (header.partition_leader_epoch, header.crc)
     bytes_max = min(bytes_max, JOINED_BYTES_MAX)
     last = batches[-1] if batches and batches[-1].header is None else None
+    if form.headers and last is not None and last.leader_epoch != origin[0]:
+        last = None  # the table of a merging mirror has an entry for each leader epoch
     for record in records:
-        size_bytes = _size_of(record)
+        size_bytes = _size_of(record) + added_bytes
         if last is None or last.size_bytes + size_bytes > bytes_max:
             last = OutgoingBatch(compression)
             batches.append(last)

@@ -10,6 +10,8 @@ retried in separate rounds, which take at most half of the time.
 Partitions that were just copied go last in the next round. The size of a round follows from how long the last ones
 took, so that the transaction ends in time even on a slow network. A record above that size gets more time instead.
 
+With `linger.ms`, a round that has sent everything is followed by a pause, unless many records arrive meanwhile.
+
 Each round needs the coordinator of the transactions and the leader of the table. No record is copied without them.
 """
 
@@ -28,32 +30,33 @@ from typing import NoReturn
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import FETCH_BYTES, fetch
 from millstream.broker.client.errors import ClientError, TimedOut
-from millstream.broker.client.mirrors import TABLE_TOPIC
 from millstream.broker.client.offsets import list_offsets
+from millstream.broker.client.sites import SITE_HEADER
 from millstream.broker.client.transactional_producer import (
     TRANSACTION_TIMEOUT_MS,
     BatchRefused,
     TransactionalProducer,
     WriteTimedOut,
     Written,
-    encode_records,
 )
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.extensions.mirrors.outgoing.offsets import Entry, PartitionOffsets, joined
 from millstream.broker.extensions.mirrors.outgoing.records import (
     BATCH_BYTES_MAX,
     CommittedBatches,
+    Form,
     OutgoingBatch,
     Run,
     committed_batches,
 )
+from millstream.broker.extensions.mirrors.outgoing.site_table import Stretches
 from millstream.broker.extensions.mirrors.outgoing.topics import has_batch
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.transfer_sizes import GOAL_S, MirrorMemory, Portion
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.fetch import PartitionData
 from millstream.protocol.messages.list_offsets import EARLIEST
-from millstream.protocol.records import Record
+from millstream.protocol.records import Compression, Record
 
 logger = logging.getLogger(__name__)
 
@@ -61,6 +64,8 @@ logger = logging.getLogger(__name__)
 ENTRIES_BYTES_MAX = 64 * 1024
 # The size of the first transaction. Even at 2 KB/s, it is transferred before the transaction expires.
 FIRST_ROUND_BYTES = 64 * 1024
+# So many bytes of new records end the pause of `linger.ms`. Beside them, the cost of a transaction is small.
+LINGER_BYTES_MAX = 64 * 1024
 # The pauses before refused records are sent again. They are shorter after errors such as a leader change, which pass
 # without an operator.
 FIRST_RETRY_S = 2.0
@@ -82,7 +87,7 @@ TOO_LARGE = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
 class SentPartition:
     """One partition that is copied. `position` is the next offset to read, `end` the last stable offset here."""
 
-    offsets: PartitionOffsets
+    offsets: PartitionOffsets | Stretches
     position: int
     # The leader epoch of the record before `position`. -1 if it is not known.
     leader_epoch: int = -1
@@ -100,9 +105,11 @@ class SentPartition:
     complete_s: float | None = None
     advanced_s: float = field(default_factory=time.monotonic)
 
-    def entries_for(self, runs: Sequence[Run], last: OutgoingBatch) -> list[Entry]:
+    def entries_for(self, runs: Sequence[Run], batches: Sequence[OutgoingBatch]) -> list[Entry]:
         """Add the written `runs` to this partition's offset mapping. Returns the records for the offset table."""
-        lost, self.lost = self.lost, 0
+        lost, self.lost, last = self.lost, 0, batches[-1]
+        if isinstance(self.offsets, Stretches):
+            return self.offsets.add(batches, lost)
         return self.offsets.add(joined(runs), lost, leader_epoch=last.leader_epoch, checksum=last.checksum)
 
 
@@ -134,9 +141,15 @@ class Lasting:
     # partitions that made a transaction abort may be tried again.
     round_ended_s: float = field(default_factory=time.monotonic)
     doubtful_at_s: float = 0.0
+    # Until when a merging mirror does not join the records of several partitions in one batch.
+    apart_until_s: float = 0.0
 
 
-class NeedsLongerTransactions(ClientError):
+class MustReconnect(ClientError):
+    """Ends the session and aborts its transaction, although the target is in order."""
+
+
+class NeedsLongerTransactions(MustReconnect):
     """A large record needs a longer transaction timeout.
 
     A producer's timeout is fixed, so the mirror reconnects: it creates a new producer and rereads the offset table."""
@@ -156,7 +169,10 @@ class Rounds:
         self._transaction_ms, lasting.transaction_ms = lasting.transaction_ms, TRANSACTION_TIMEOUT_MS
         self._new_producer = partial(TransactionalProducer, target, f"millstream-mirror-{cluster_id}-{name}")
         self._producer = self._new_producer(self._transaction_ms)
-        self._table_partition = (TABLE_TOPIC.format(name), 0)
+        self._table_partition = (settings.table_topic(name), 0)
+        self._form = Form(settings.codec, ((SITE_HEADER, name.encode()),) if settings.mirror_merge else ())
+        # The monotonic time until which a few new records wait for more.
+        self.linger_until_s = 0.0
         # The number of the last round in which each partition was served.
         self._served: dict[TopicPartition, int] = {}
         self._number = 0
@@ -165,16 +181,31 @@ class Rounds:
 
     def commit_entries(self, entries: Sequence[Entry]) -> None:
         """Write `entries` to the offset table at the target, and commit the transaction."""
-        now_ms = time.time_ns() // 1_000_000
-        for some in _in_batches(entries):
-            records = [Record(index, now_ms, key, value) for index, (key, value) in enumerate(some)]
-            _require_table(self._producer.write({self._table_partition: partial(encode_records, records)}))
+        self._write_entries(entries)
         self._producer.commit()
+
+    def _write_entries(self, entries: Sequence[Entry]) -> list[Record]:
+        """Returns the written records, with their offsets."""
+        now_ms, table, records = time.time_ns() // 1_000_000, self._table_partition, []
+        for some in _in_batches(entries):
+            batch = OutgoingBatch(
+                self._form.codec or Compression.NONE, records=[Record(0, now_ms, *each) for each in some]
+            )
+            written = self._producer.write({table: batch.encode})
+            self._require_table(written)
+            for record in batch.records:
+                record.offset += written.offsets[table]
+            records += batch.records
+        return records
+
+    def _require_table(self, written: Written) -> None:
+        if error := written.refused.get(self._table_partition):
+            raise KafkaError(error.code, f"the table of offsets, {self._table_partition[0]}: {error.message}")
 
     def copy(self, partitions: Mapping[TopicPartition, SentPartition]) -> int | None:
         """Run one round: copy the next records of these partitions in one transaction. Waits briefly if there are none.
 
-        Returns the number of bytes, or None if no partition can be read now."""
+        Returns the number of bytes, or None if no partition can be read now, or if its records linger."""
         now_s = time.monotonic()
         refused = {one for one, refusal in self._refusals.items() if refusal.retry_at_s > now_s}
         wanted = [one for one, sent in partitions.items() if one not in refused and self._has_last_batch(one, sent)]
@@ -186,17 +217,37 @@ class Rounds:
         # Small batches are unpacked. The partitions that do not fit any more are the first in the next round.
         free_bytes = self._lasting.memory.limit(sys.maxsize, 2 / 3)
         fetched = self._own.retry(partial(self._fetch, {one: partitions[one] for one in wanted}))
+        if self._lingers(partitions, fetched):
+            return None
+        began_s = time.monotonic()
         for one, data in sorted(fetched, key=lambda each: self._served.get(each[0], 0)):
             if data.records and free_bytes <= 0:
                 continue
-            if (found := self._committed(one, partitions[one], data)) is not None:
+            if (found := self._committed(one, partitions[one], data, free_bytes)) is not None:
                 read[one] = found
-                free_bytes -= sum([batch.size_bytes for batch in found.batches])
+                free_bytes -= found.memory_bytes
         written = self._write_round(partitions, {one: found.batches for one, found in read.items() if found.batches})
         self._number += 1
         for one, found in read.items():
             self._advance(one, partitions[one], found, written.get(one, ()))
+        if written:
+            is_behind = any(partitions[one].position < partitions[one].end for one in wanted)
+            self.linger_until_s = 0.0 if is_behind else began_s + self._settings.linger_ms / 1000
         return sum(batch.size_bytes for batches in written.values() for batch in batches)
+
+    def _lingers(
+        self, partitions: Mapping[TopicPartition, SentPartition], fetched: list[tuple[TopicPartition, PartitionData]]
+    ) -> bool:
+        """Whether the fetched records should wait for more. If so, only the ends of their partitions are noted."""
+        if time.monotonic() >= self.linger_until_s or any(data.error_code for _, data in fetched):
+            return False
+        bytes_max = min(LINGER_BYTES_MAX, self._fetch_bytes // 2, self._settings.fetch_max_bytes // 2)
+        if not 0 < sum(len(data.records or b"") for _, data in fetched) < bytes_max:
+            return False
+        for one, data in fetched:
+            partitions[one].high_watermark = max(partitions[one].high_watermark, data.high_watermark)
+            partitions[one].end = max(partitions[one].end, data.last_stable_offset)
+        return True
 
     def _next_in_turn(self, wanted: list[TopicPartition]) -> list[TopicPartition]:
         """Choose the partitions of the next round. Those that made a transaction abort get rounds of their own.
@@ -212,6 +263,10 @@ class Rounds:
 
     # --- reading ----------------------------------------------------------------------------------------------------
 
+    @property
+    def _fetch_bytes(self) -> int:
+        return self._lasting.memory.limit(self._portion.size_bytes, 1 / 3)
+
     def _fetch(self, wanted: Mapping[TopicPartition, SentPartition]) -> list[tuple[TopicPartition, PartitionData]]:
         found: list[tuple[TopicPartition, PartitionData]] = []
         led = self._own.by_leader(wanted)
@@ -223,13 +278,15 @@ class Rounds:
                 {one: wanted[one].position for one in partitions},
                 read_committed=True,
                 partition_bytes=self._settings.fetch_max_bytes,
-                max_bytes=max(1, self._lasting.memory.limit(self._portion.size_bytes, 1 / 3) // len(led)),
+                max_bytes=max(1, self._fetch_bytes // len(led)),
                 max_wait_ms=BEHIND_WAIT_MS if has_records else self._settings.fetch_wait_max_ms // len(led),
                 last_epochs={one: wanted[one].leader_epoch for one in partitions},
             )
         return found
 
-    def _committed(self, one: TopicPartition, sent: SentPartition, data: PartitionData) -> CommittedBatches | None:
+    def _committed(
+        self, one: TopicPartition, sent: SentPartition, data: PartitionData, free_bytes: int
+    ) -> CommittedBatches | None:
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             self._skip_deleted(one, sent)
         elif data.error_code:
@@ -239,7 +296,8 @@ class Rounds:
             sent.end = data.last_stable_offset if data.last_stable_offset >= 0 else data.high_watermark
             sent.high_watermark = data.high_watermark
             try:
-                return committed_batches(data, sent.position, min(sent.batch_bytes_max, self._portion.size_bytes))
+                bytes_max = min(sent.batch_bytes_max, self._portion.size_bytes)
+                return committed_batches(data, sent.position, bytes_max, self._form, free_bytes)
             except KafkaError as error:
                 self._refuse(one, error)
         elif data.diverging_epoch.end_offset < sent.position:
@@ -297,7 +355,8 @@ class Rounds:
             return {}
         extra_wait_s = self._extra_wait_s(self._large(batches))
         # Add the table's partition to the transaction first. If that fails, no records are written only to be aborted.
-        _require_table(self._producer.add({self._table_partition}))
+        firsts = [self._destinations(self._at_target(one), found[0]) for one, found in batches.items()]
+        self._require_table(self._producer.add({self._table_partition}.union(*firsts)))
         began_s = time.monotonic()
         written: dict[TopicPartition, list[OutgoingBatch]] = {}
         runs: dict[TopicPartition, list[Run]] = {}
@@ -306,10 +365,12 @@ class Rounds:
             # A Produce request can carry only one batch for each partition, so send one request after another.
             while going and size_bytes < self._portion.size_bytes and time.monotonic() - began_s <= GOAL_S:
                 some = {one: batches[one][number] for one in going}
+                read_bytes = sum(batch.size_bytes for batch in some.values())
                 try:
                     offsets = self._write(partitions, some, extra_wait_s)
-                finally:  # count the bytes only now, because encoding makes `size_bytes` exact
-                    size_bytes += sum(batch.size_bytes for batch in some.values())
+                finally:
+                    # Encoding makes `size_bytes` exact. But if it compresses, a full fetch would never fill a round.
+                    size_bytes += read_bytes if self._form.codec else sum(batch.size_bytes for batch in some.values())
                 for one, offset in offsets.items():
                     written.setdefault(one, []).append(some[one])
                     runs.setdefault(one, []).extend(some[one].runs(offset))
@@ -318,7 +379,7 @@ class Rounds:
                     one for one in offsets if number < len(batches[one]) and not self._is_large(batches[one][number])
                 ]
             self.commit_entries(
-                [entry for one in runs for entry in partitions[one].entries_for(runs[one], written[one][-1])]
+                [entry for one in runs for entry in partitions[one].entries_for(runs[one], written[one])]
             )
         except (ClientError, KafkaError) as error:
             took_s = time.monotonic() - began_s
@@ -357,7 +418,7 @@ class Rounds:
         whys = {one: f"a record of {size} bytes was not written: {error}" for one, size in self._large(batches).items()}
         if not whys and isinstance(error, WriteTimedOut):
             silent = set(error.partitions)
-            whys = {one: str(error) for one in batches if (self._settings.target_name(one[0]), one[1]) in silent}
+            whys = {one: str(error) for one in batches if self._at_target(one) in silent}
         for one, why in whys.items():
             if one not in self._refusals or self._refusals[one].retry_at_s <= time.monotonic():
                 self._refuse(one, KafkaError(ErrorCode.REQUEST_TIMED_OUT, why), aborted_after_s=took_s)
@@ -369,12 +430,10 @@ class Rounds:
         extra_wait_s: float,
     ) -> dict[TopicPartition, int]:
         """Write one batch to each partition. Returns the target's base offset for each batch that was accepted."""
-        here = {(self._settings.target_name(topic), index): (topic, index) for topic, index in batches}
+        here = {self._at_target(one): one for one in batches}
         began_s = time.monotonic()
         try:
-            written = self._producer.write(
-                {there: batches[one].encode for there, one in here.items()}, extra_wait_s=extra_wait_s
-            )
+            written = self._produce({there: batches[one] for there, one in here.items()}, extra_wait_s)
         except BatchRefused as failure:
             for each in (failure, *failure.also):
                 self._refuse(here[each.partition], each, aborted_after_s=time.monotonic() - began_s)
@@ -389,17 +448,29 @@ class Rounds:
                 self.misses_partition |= error.code in MISSING
                 self._refuse(one, error)
         for there, offset in written.offsets.items():
-            if offset < partitions[here[there]].offsets.target_end:
-                self._begin_again(here[there], partitions[here[there]])
+            known = partitions[here[there]].offsets
+            if isinstance(known, PartitionOffsets) and offset < known.target_end:
+                self._begin_again(here[there], known)
         return {here[there]: offset for there, offset in written.offsets.items()}
 
-    def _begin_again(self, partition: TopicPartition, sent: SentPartition) -> NoReturn:
+    def _at_target(self, partition: TopicPartition) -> TopicPartition:
+        return self._settings.target_name(partition[0]), partition[1]
+
+    def _destinations(self, there: TopicPartition, batch: OutgoingBatch) -> set[TopicPartition]:
+        """The partitions that `_produce` writes this batch to."""
+        return {there}
+
+    def _produce(self, batches: Mapping[TopicPartition, OutgoingBatch], extra_wait_s: float) -> Written:
+        encoders = {there: batch.encode for there, batch in batches.items()}
+        return self._producer.write(encoders, extra_wait_s=extra_wait_s)
+
+    def _begin_again(self, partition: TopicPartition, offsets: PartitionOffsets) -> NoReturn:
         """Clear a partition's entries in the offset table, and raise KafkaError so that the mirror reconnects.
 
         Called when the target has lost copied records, or its topic was created again. Writing on would leave a gap.
         The next connection copies the partition from its first record, or reports that the target has other records."""
         self._producer = self._new_producer()
-        self.commit_entries(sent.offsets.clear())
+        self.commit_entries(offsets.clear())
         raise KafkaError(
             ErrorCode.OFFSET_OUT_OF_RANGE, "the target lacks records of {}-{} that were copied".format(*partition)
         )
@@ -444,11 +515,6 @@ class Rounds:
         took_s = max(aborted_after_s or 0.0, 0.0 if known is None else known.longest_s)
         retry_at_s = time.monotonic() + growing_pause_s(failures, first_s, longest_s)
         self._refusals[partition] = Refusal(str(error), failures, retry_at_s, is_passing, has_aborted, took_s)
-
-
-def _require_table(written: Written) -> None:
-    for (topic, _), error in written.refused.items():
-        raise KafkaError(error.code, f"the table of offsets, {topic}: {error.message}")
 
 
 def _in_batches(entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:

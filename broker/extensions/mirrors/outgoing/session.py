@@ -45,6 +45,8 @@ TOPICS_CHECK_S = 1.0
 LOOK_AGAIN_S = 5.0
 # The pause after a round in which no partition could be read.
 IDLE_S = 0.1
+# How often the records that linger are counted.
+LINGER_CHECK_S = 0.5
 
 
 class OutgoingSession:
@@ -88,12 +90,7 @@ class OutgoingSession:
         """Copy until the mirror is stopped. Raises ClientError or KafkaError.
 
         `report` gets what the last check of the topics has skipped. `copy_groups` gets the table after each check."""
-        # Creating `Rounds` fences the mirror's previous producer, so the offset table cannot change after it is read.
-        cluster_id = self._image().cluster_id
-        self._rounds = Rounds(self._name, cluster_id, self._settings, self._lasting, self._own, self._target)
-        table = TABLE_TOPIC.format(self._name)
-        prepare_topic(self._target, table, 1, partition_counts(self._target, [table]).get(table), TABLE_CONFIGS)
-        self._table = read_table(self._target, self._name)
+        self._connect()
         refreshed_s, must_copy_groups = -math.inf, False
         while not self._is_stopped.is_set():
             if self._have_topics_changed() or time.monotonic() >= refreshed_s + self._interval_s:
@@ -105,18 +102,25 @@ class OutgoingSession:
                 report(skipped)
                 refreshed_s, must_copy_groups = time.monotonic(), True
             began_s, image = time.monotonic(), self._image()
-            copied_bytes = self._rounds.copy(
-                {one: sent for one, sent in self.partitions.items() if _is_led(image, one)}
-            )
+            copied_bytes = self._rounds.copy({one: sent for one, sent in self.partitions.items() if is_led(image, one)})
             self.has_copied |= bool(copied_bytes)
             self._lasting.round_ended_s = time.monotonic()
             if must_copy_groups and not copied_bytes:
                 copy_groups(self._snapshot())
                 must_copy_groups = False
-            pause_s = (
-                IDLE_S if copied_bytes is None else copied_bytes / self._settings.mirror_replication_throttled_rate
-            )
+            if copied_bytes is None:
+                pause_s = max(IDLE_S, min(LINGER_CHECK_S, self._rounds.linger_until_s - began_s))
+            else:
+                pause_s = copied_bytes / self._settings.mirror_replication_throttled_rate
             self._is_stopped.wait(max(0.0, began_s + pause_s - time.monotonic()))
+
+    def _connect(self) -> None:
+        # Creating `Rounds` fences the mirror's previous producer, so the offset table cannot change after it is read.
+        cluster_id = self._image().cluster_id
+        self._rounds = Rounds(self._name, cluster_id, self._settings, self._lasting, self._own, self._target)
+        table = TABLE_TOPIC.format(self._name)
+        prepare_topic(self._target, table, 1, partition_counts(self._target, [table]).get(table), TABLE_CONFIGS)
+        self._table = read_table(self._target, self._name)
 
     @property
     def _interval_s(self) -> float:
@@ -143,6 +147,13 @@ class OutgoingSession:
         for one, sent in list(self.partitions.items()):
             if one[0] not in topics or uuid_text(topics[one[0]].topic_id) != sent.offsets.topic_id:
                 del self.partitions[one]  # the topic was deleted here
+        self._prepare_topics(topics, skip)
+        wanted = frozenset((name, each.partition) for name, topic in topics.items() for each in topic.partitions)
+        self.left_out = wanted.difference(self.partitions)
+
+    def _prepare_topics(self, topics: Mapping[str, TopicImage], skip: Skip) -> None:
+        """Create or adapt the topics at the target, and begin to copy their new partitions."""
+        settings = self._settings
         existing = partition_counts(self._target, list(map(settings.target_name, topics)))
         prepared = {}
         for name, configs in describe_topics_configs(self._own, sorted(topics)).items():
@@ -157,8 +168,6 @@ class OutgoingSession:
                 self._begin(topic, configs, skip)
             except KafkaError as error:
                 skip("topic", name, str(error))
-        wanted = frozenset((name, each.partition) for name, topic in topics.items() for each in topic.partitions)
-        self.left_out = wanted.difference(self.partitions)
         limits = copy_topic_settings(settings, prepared, skip, self._target)
         for (name, _), sent in self.partitions.items():
             # If the target hides its limit, keep the size that the rounds have found by halving.
@@ -214,10 +223,14 @@ class OutgoingSession:
                 self._rounds.commit_entries(offsets.add([Run(0, 0, both_have)], 0))
         for one in new:
             self._has_left_out |= one not in self.partitions
-            if one in self.partitions and one in self._former:
-                sent, former = self.partitions[one], self._former[one]
-                sent.complete_s, sent.advanced_s = former.complete_s, former.advanced_s
-                sent.end, sent.high_watermark = former.end, former.high_watermark
+            self._carry_over(one)
+
+    def _carry_over(self, one: TopicPartition) -> None:
+        """Let the status of a partition continue from the previous session."""
+        if one in self.partitions and one in self._former:
+            sent, former = self.partitions[one], self._former[one]
+            sent.complete_s, sent.advanced_s = former.complete_s, former.advanced_s
+            sent.end, sent.high_watermark = former.end, former.high_watermark
 
     def _mirrored_end_offset(self, topic: TopicImage, index: int) -> int:
         """The offset up to which this partition was once mirrored in from the cluster that is now the target.
@@ -240,7 +253,7 @@ class OutgoingSession:
         there, image = set(self._target.with_leader(map(self._at_target, new))), self._image()
         unreachable = self._target.unreachable(there)
         there -= unreachable.keys()
-        led = [one for one in new if self._at_target(one) in there and _is_led(image, one)]
+        led = [one for one in new if self._at_target(one) in there and is_led(image, one)]
         for one in sorted(set(new).difference(led)):
             self._has_left_out = True
             why = unreachable.get(self._at_target(one), "it has no leader on one side")
@@ -248,12 +261,13 @@ class OutgoingSession:
         return led
 
     def _snapshot(self) -> dict[TopicPartition, PartitionOffsets]:
-        return {one: sent.offsets.snapshot() for one, sent in self.partitions.items()}
+        tables = {one: sent.offsets for one, sent in self.partitions.items()}
+        return {one: offsets.snapshot() for one, offsets in tables.items() if isinstance(offsets, PartitionOffsets)}
 
     def _at_target(self, partition: TopicPartition) -> TopicPartition:
         return self._settings.target_name(partition[0]), partition[1]
 
 
-def _is_led(image: MetadataImage, partition: TopicPartition) -> bool:
+def is_led(image: MetadataImage, partition: TopicPartition) -> bool:
     found = image.partition(*partition)
     return found is not None and found.leader != NO_LEADER

@@ -92,7 +92,7 @@ def prepare_topic(target: Client, name: str, partitions: int, existing: int | No
     if existing is None:
         replicas = -1
         if target.any().version(ApiKey.CREATE_TOPICS) < DEFAULT_REPLICAS_MIN_VERSION:
-            replicas = min(REPLICAS, len(target.brokers()))
+            partitions, replicas = max(1, partitions), min(REPLICAS, len(target.brokers()))
         create = partial(create_topic, target, name, partitions=partitions, replication_factor=replicas)
         try:
             create(configs=configs)
@@ -105,6 +105,18 @@ def prepare_topic(target: Client, name: str, partitions: int, existing: int | No
     else:
         return
     target.retry(lambda: _require_leaders(target, name, partitions))
+
+
+def ensure_topic(target: Client, name: str, partitions: int, configs: Mapping[str, str]) -> int:
+    """Create a topic, unless another site is quicker. Returns its number of partitions.
+
+    With -1 `partitions`, the target's default applies. Raises ClientError or KafkaError."""
+    try:
+        prepare_topic(target, name, partitions, None, configs)
+    except KafkaError as error:
+        if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
+            raise
+    return target.retry(lambda: _require_leaders(target, name, 1))
 
 
 def _accepted(configs: Mapping[str, str], validate: Callable[[Mapping[str, str]], object]) -> dict[str, str]:
@@ -167,11 +179,13 @@ def _why_kept(here: Configs, there: Configs, difference: Difference) -> str:
     return "It was set at the target" if is_theirs and difference.setting not in FROM_THE_START else ""
 
 
-def _require_leaders(target: Client, name: str, partitions: int) -> None:
+def _require_leaders(target: Client, name: str, partitions: int) -> int:
+    """Returns how many partitions the topic has."""
     [found] = target.metadata([name]).topics
     leaders = [each for each in found.partitions if not each.error_code and each.leader_id >= 0]
     if len(leaders) < partitions:
         raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"topic {name} has {len(leaders)} of {partitions} partitions")
+    return len(found.partitions)
 
 
 def find_starts(

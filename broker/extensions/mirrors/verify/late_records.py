@@ -27,6 +27,7 @@ from millstream.broker.client.errors import check
 from millstream.broker.client.mirrors import LATE, TABLE_TOPIC, Outcome, Skipped
 from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.client.retention import POLICY, RetentionCheck
+from millstream.broker.client.sites import SITE_TOPICS
 from millstream.broker.client.transactional_producer import TransactionalProducer, encode_records
 from millstream.broker.extensions.mirrors.outgoing.offsets import Key
 from millstream.broker.extensions.mirrors.outgoing.records import batches_of
@@ -221,7 +222,9 @@ class LateRecords:
         They are found in the topics at the source in which those mirrors keep their offset mappings."""
         ids = {uuid_text(topic_id) for topic_id in self._topic_ids.values()}
         names = [topic.name or "" for topic in self._source.retry(lambda: self._source.metadata(None)).topics]
-        tables = self._source.with_leader((name, 0) for name in names if _TABLE.fullmatch(name))
+        tables = self._source.with_leader(
+            (name, 0) for name in names if _TABLE.fullmatch(name) or SITE_TOPICS.fullmatch(name)
+        )
         found, producer_id = set(), -1
 
         def note(header: BatchHeader) -> bool:

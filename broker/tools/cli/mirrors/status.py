@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import UTC, datetime
 
 import msgspec
 
@@ -19,6 +20,7 @@ from millstream.broker.client.mirrors import (
     describe_mirror,
     describe_mirrors,
 )
+from millstream.broker.client.sites import Site, list_sites
 from millstream.broker.tools.cli.mirrors.options import Name, Topics
 from millstream.broker.tools.cli.mirrors.promote import compare_with_source
 from millstream.broker.tools.cli.options import Json
@@ -34,10 +36,11 @@ PARTITION_COLUMNS = {
     "lost_records": "LOST",
     "node_id": "NODE",
 }
+SITE_COLUMNS = {"name": "SITE", "cluster_id": "CLUSTER", "last_sent": "LAST SENT", "problem": "PROBLEM"}
 
 
 def list_all(client: Client, as_json: Json = False) -> None:
-    """List the mirrors of this cluster."""
+    """List the mirrors of this cluster, and the sites that merge their records into it."""
     rows = [
         {
             "name": status.name,
@@ -46,7 +49,7 @@ def list_all(client: Client, as_json: Json = False) -> None:
             "failed": sum(topic.state == "FAILED" or _has_failed(topic) for topic in status.topics),
             "stalled": sum(any(each.state == STALLED for each in topic.partitions) for topic in status.topics),
             "lag": _total_lag(status),
-            "problem": status.problem or _late_problem(status),
+            "problem": status.problem or status.warning or _late_problem(status),
         }
         for status in describe_mirrors(client)
     ]
@@ -59,7 +62,28 @@ def list_all(client: Client, as_json: Json = False) -> None:
         "lag": "LAG",
         "problem": "PROBLEM",
     }
-    show_rows(rows, columns=columns, as_json=as_json, empty="There are no mirrors.")
+    sites = list(map(_site_row, list_sites(client)))
+    if as_json:
+        show_json([*rows, *(dict.fromkeys(columns) | site for site in sites)])
+        return
+    if rows or not sites:
+        show_rows(rows, columns=columns, as_json=False, empty="There are no mirrors.")
+    if rows and sites:
+        show("")
+    if sites:
+        show_rows(sites, columns=SITE_COLUMNS, as_json=False)
+
+
+def _site_row(site: Site) -> dict[str, object]:
+    sent = None if site.sent_ms is None else datetime.fromtimestamp(site.sent_ms // 1000, UTC).isoformat(" ")
+    return {
+        "name": site.name,
+        "is_site": True,
+        "cluster_id": site.cluster_id,
+        "last_sent": sent,
+        "last_sent_ms": site.sent_ms,
+        "problem": site.problem or None,
+    }
 
 
 def _late_problem(status: MirrorStatus) -> str | None:
@@ -96,6 +120,8 @@ def status(client: Client, name: Name, topics: Topics = ".*", as_json: Json = Fa
     show(f"{name} copies {direction} {found.bootstrap_servers} (cluster {found.source_cluster_id or 'unknown'}).")
     if found.problem:
         show(f"Problem: {found.problem}")
+    if found.warning:
+        show(f"Warning: {found.warning}.")
     rows = [
         {
             "topic": topic.name,

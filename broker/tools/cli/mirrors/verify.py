@@ -72,10 +72,14 @@ def verify(
 
     with connected(bootstrap_server, command_config=cluster_config) as own:
         [status] = describe_mirrors(own, name)
+        if parse_settings(_without_login(status)).mirror_merge:
+            raise ClientError(
+                f"{name} merges its records with those of other sites, so the two clusters are not meant to be equal. "
+                f"`millstream mirrors sync {name}` checks that all records were sent"
+            )
         if command_config is None and status.settings.get("security.protocol", "PLAINTEXT") != "PLAINTEXT":
             raise ClientError(f"{status.bootstrap_servers} needs TLS or a login: give --command-config")
-        texts = {key: text for key, text in status.settings.items() if not key.startswith(_LOGIN)}
-        settings = parse_settings(texts | connection_settings(command_config, schema_registry))
+        settings = parse_settings(_without_login(status) | connection_settings(command_config, schema_registry))
         with closing(Client(settings.bootstrap)) as other:
             report = _compare(status, settings, name_matcher(topics), sample, own, other)
     if as_json:
@@ -86,6 +90,10 @@ def verify(
         end_with_differences(f"the clusters have {counted(len(report.differences), 'difference')}")
     if report.unchecked:
         raise ClientError("no difference was found, but not everything could be compared")
+
+
+def _without_login(status: MirrorStatus) -> dict[str, str]:
+    return {key: text for key, text in status.settings.items() if not key.startswith(_LOGIN)}
 
 
 def _compare(

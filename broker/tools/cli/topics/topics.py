@@ -53,7 +53,7 @@ from millstream.protocol.messages.list_offsets import EARLIEST, EARLIEST_LOCAL, 
 from millstream.protocol.messages.metadata import MetadataResponseTopic
 
 NO_LEADER = -1
-_MIRROR_STATE = re.compile(r"__mirror_late_records|mirror-offsets\..+\.internal")
+_MIRROR_STATE = re.compile(r"__mirror_late_records|mirror-(offsets|site)\..+\.internal")
 _TIERED_COLUMNS = {"earliest": "EARLIEST", "earliest_local": "EARLIEST LOCAL"}
 
 app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="List, create, describe, alter, empty and delete topics.")

@@ -1,0 +1,225 @@
+"""What a merging mirror does differently: it appends to topics of a centre, which other sites write, too.
+
+| | outgoing mirror | with `mirror.merge` |
+|---|---|---|
+| records | unchanged | with a header that names the site |
+| partition | the same number | by key, as Kafka's Java producer chooses it. Without a key, by the local number |
+| topics at the target | get the partitions and settings of this cluster | are never changed |
+| groups and schemas | are copied | are not copied |
+| table | maps offsets (`offsets.py`) | says what was sent (`site_table.py`) |
+| this cluster has lost sent records | the partition fails | it goes on with the records that were not sent |
+"""
+
+from __future__ import annotations
+
+import math
+import random
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.comparing import Log
+from millstream.broker.client.sites import SITE_TOPIC, read_site
+from millstream.broker.client.transactional_producer import BatchRefused, WriteTimedOut, Written
+from millstream.broker.extensions.mirrors.outgoing.offsets import Entry
+from millstream.broker.extensions.mirrors.outgoing.records import JOINED_BYTES_MAX, CommittedBatches, OutgoingBatch
+from millstream.broker.extensions.mirrors.outgoing.rounds import Lasting, MustReconnect, Rounds, SentPartition
+from millstream.broker.extensions.mirrors.outgoing.session import TABLE_CONFIGS, OutgoingSession, is_led
+from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable, Stretches
+from millstream.broker.extensions.mirrors.outgoing.topics import ensure_topic, partition_counts
+from millstream.broker.extensions.mirrors.settings import MirrorSettings
+from millstream.broker.extensions.mirrors.sync.remarks import Skip
+from millstream.broker.metadata import MetadataImage, TopicImage
+from millstream.broker.metadata_log import uuid_text
+from millstream.protocol import KafkaError, TopicPartition
+from millstream.protocol.messages.fetch import PartitionData
+from millstream.protocol.partitioner import partition_of
+
+# A site reads its whole table at every start, so small segments let the centre compact it early. The timestamps are
+# the centre's, because the clock of a site can be far off.
+SITE_TABLE_CONFIGS = {**TABLE_CONFIGS, "segment.bytes": "1048576", "message.timestamp.type": "LogAppendTime"}
+# Clones of one disk have one transactional id, so each connection fences the other clone. They wait up to this long
+# before they connect, and so take turns.
+TURN_S_MAX = 10.0
+# After a refusal of a batch with records of several local partitions, they get batches of their own for this long.
+APART_S = 600.0
+
+# The parts of a local batch, by their partition at the centre.
+Parts = dict[TopicPartition, OutgoingBatch]
+
+
+class MergingSession(OutgoingSession):
+    _rounds: MergingRounds
+
+    def __init__(self, table: SiteTable, settings: MirrorSettings, **others: Any) -> None:
+        super().__init__(table.name, settings, **others)
+        self._site = table
+
+    def _connect(self) -> None:
+        if self._site.has_clone:
+            longest_s = min(TURN_S_MAX, self._settings.mirror_failed_retry_max_backoff_ms / 1000)
+            self._is_stopped.wait(random.uniform(longest_s / 2, longest_s))
+        self._rounds = MergingRounds(self._site, self._image, self._settings, self._lasting, self._own, self._target)
+        if not partition_counts(self._target, [SITE_TOPIC.format(self._name)]):
+            ensure_topic(self._target, SITE_TOPIC.format(self._name), 1, SITE_TABLE_CONFIGS)
+        self._site.read_all(self._target)
+
+    def _prepare_topics(self, topics: Mapping[str, TopicImage], skip: Skip) -> None:
+        self._site.read_new(self._target)
+        if self._site.is_outdated and not self._is_stopped.is_set():
+            self._rounds.commit_entries([])
+        existing = partition_counts(self._target, list(map(self._settings.target_name, topics)))
+        for name, topic in topics.items():
+            there = self._settings.target_name(name)
+            try:
+                self._rounds.partition_counts[there] = existing.get(there) or ensure_topic(self._target, there, -1, {})
+                self._resume(topic, skip)
+            except KafkaError as error:
+                self._has_left_out = True
+                skip("topic", name, str(error))
+
+    def _resume(self, topic: TopicImage, skip: Skip) -> None:
+        """Add the topic's partitions that are not being sent yet."""
+        for each in topic.partitions:
+            one, key = (topic.name, each.partition), (topic.name, uuid_text(topic.topic_id), each.partition)
+            if one in self.partitions:
+                continue
+            if not is_led(self._image(), one):
+                self._has_left_out = True
+                skip("partition", "{}-{}".format(*one), "it has no leader. It is copied later")
+                continue
+            stretches = Stretches(key, self._site.stretches.get(key, {}))
+            stretches.resume(Log(self._own, one), each.leader_epoch)
+            self.partitions[one] = SentPartition(stretches, stretches.next_offset, stretches.leader_epoch)
+            self._carry_over(one)
+            if one in self._former:
+                # The limit is found by halving, and a refused batch can end the connection.
+                self.partitions[one].batch_bytes_max = self._former[one].batch_bytes_max
+
+
+class MergingRounds(Rounds):
+    """Rounds in which a local batch is divided among the partitions of the centre. It counts only if all parts do."""
+
+    def __init__(
+        self,
+        table: SiteTable,
+        image: Callable[[], MetadataImage],
+        settings: MirrorSettings,
+        lasting: Lasting,
+        own: Client,
+        target: Client,
+    ) -> None:
+        super().__init__(table.name, image().cluster_id, settings, lasting, own, target)
+        self._site, self._image, self._target = table, image, target
+        # The number of partitions of each topic at the centre.
+        self.partition_counts: dict[str, int] = {}
+        # The errors of batches of which only some parts were written, under the names that `_produce` got.
+        self._torn: dict[TopicPartition, BatchRefused] = {}
+
+    def commit_entries(self, entries: Sequence[Entry]) -> None:
+        sent_ms = None if entries else read_site(self._target, self._name).sent_ms or -1
+        records = self._write_entries([*entries, self._site.sender(sent_ms)])
+        self._producer.commit()
+        self._site.committed(records, self._target)
+
+    def _committed(
+        self, one: TopicPartition, sent: SentPartition, data: PartitionData, free_bytes: int
+    ) -> CommittedBatches | None:
+        topic = self._image().topics_by_name.get(one[0])
+        if topic is None or uuid_text(topic.topic_id) != sent.offsets.topic_id:
+            return None  # a fetch names the topic, so `data` can be of a new one
+        return super()._committed(one, sent, data, free_bytes)
+
+    def _stop(self, partition: TopicPartition, sent: SentPartition) -> None:
+        raise MustReconnect  # the next session finds out which of the local records were sent
+
+    def _write(
+        self,
+        partitions: Mapping[TopicPartition, SentPartition],
+        batches: Mapping[TopicPartition, OutgoingBatch],
+        extra_wait_s: float,
+    ) -> dict[TopicPartition, int]:
+        began_s = time.monotonic()
+        offsets = super()._write(partitions, batches, extra_wait_s)
+        for (topic, index), error in self._torn.items():
+            one = (self._settings.source_name(topic), index)
+            if one in self._refusals and self._refusals[one].retry_at_s > began_s:
+                self._refuse(one, error, aborted_after_s=time.monotonic() - began_s)
+        if self._torn:
+            raise MustReconnect  # which aborts the transaction
+        return offsets
+
+    def _destinations(self, there: TopicPartition, batch: OutgoingBatch) -> set[TopicPartition]:
+        return {self._destination(there, key) for key in {record.key for record in batch.records}}
+
+    def _destination(self, there: TopicPartition, key: bytes | None) -> TopicPartition:
+        count = self.partition_counts[there[0]]
+        return there[0], there[1] % count if key is None else partition_of(key, count)
+
+    def _produce(self, batches: Mapping[TopicPartition, OutgoingBatch], extra_wait_s: float) -> Written:
+        """The keys of `batches` and of the result are the centre's topics with the local partition numbers."""
+        result, parts = Written(), {there: self._divided(there, batch) for there, batch in batches.items()}
+        # Write no part of a batch if the partition of another part is known to be unavailable.
+        refused = self._producer.add({each for found in parts.values() for each in found}).refused
+        for there in batches:
+            if unavailable := parts[there].keys() & refused.keys():
+                result.refused[there] = _renamed(refused[min(unavailable)], there)
+                del parts[there]
+        for members, joined in self._requests(parts):
+            estimate_bytes = sum(batch.size_bytes for batch in joined.values())
+            refused = self._send(members, joined, parts, extra_wait_s)
+            share = sum(batch.size_bytes for batch in joined.values()) / estimate_bytes
+            for there in members:
+                batches[there].size_bytes = math.ceil(batches[there].size_bytes * share)
+                if failed := parts[there].keys() & refused.keys():
+                    result.refused[there] = _renamed(refused[min(failed)], there)
+                    if len(failed) < len(parts[there]):
+                        self._torn[there] = result.refused[there]
+                else:
+                    result.offsets[there] = 0  # no table maps the offsets
+        return result
+
+    def _divided(self, there: TopicPartition, batch: OutgoingBatch) -> Parts:
+        return batch.divided(lambda key: self._destination(there, key), self._form.headers)
+
+    def _requests(self, parts: Mapping[TopicPartition, Parts]) -> Iterator[tuple[list[TopicPartition], Parts]]:
+        """Join the parts for the same partition while they fit. Yields the local batches and the parts of a request."""
+        bytes_max = JOINED_BYTES_MAX if time.monotonic() >= self._lasting.apart_until_s else 0
+        members: list[TopicPartition] = []
+        joined: Parts = {}
+        for there, found in parts.items():
+            if any(joined[one].size_bytes + found[one].size_bytes > bytes_max for one in found.keys() & joined.keys()):
+                yield members, joined
+                members, joined = [], {}
+            members.append(there)
+            for one, part in found.items():
+                joined.setdefault(one, OutgoingBatch(part.compression)).extend(part)
+        if members:
+            yield members, joined
+
+    def _send(
+        self, members: list[TopicPartition], joined: Parts, parts: Mapping[TopicPartition, Parts], extra_wait_s: float
+    ) -> dict[TopicPartition, BatchRefused]:
+        """Write one request. Returns the errors by partition of the centre. Exceptions name the `members` instead."""
+        try:
+            refused = super()._produce(joined, extra_wait_s).refused
+        except WriteTimedOut as error:
+            silent = [there for there in members if not parts[there].keys().isdisjoint(error.partitions)]
+            raise WriteTimedOut(str(error), silent) from None
+        except BatchRefused as error:
+            errors = {
+                there: each for each in (error, *error.also) for there in members if each.partition in parts[there]
+            }
+            first, *others = (_renamed(each, there) for there, each in errors.items())
+            first.also = others
+            raise first from None
+        if any(sum(one in parts[there] for there in members) > 1 for one in refused):
+            # The error does not say whose record has caused it.
+            self._lasting.apart_until_s = time.monotonic() + APART_S
+            raise MustReconnect
+        return refused
+
+
+def _renamed(error: BatchRefused, partition: TopicPartition) -> BatchRefused:
+    return BatchRefused(error.code, error.message, partition)

@@ -1,0 +1,269 @@
+"""The table of a merging mirror: says which records of a site the centre has, and who else sends under its name.
+
+It is a compacted topic at the centre, written in the same transactions as the records. Keys and values are JSON:
+
+    {"topic": "readings", "id": "Hl5n0UcfT3iC6kYbNMTd3Q", "partition": 0, "stretch": "9f3c01d2"}
+    {"epoch": 3, "first": 1200, "first_crc": 27742815, "end": 1300, "last_crc": 90210, "newest_ms": 1799418764000}
+
+A *stretch* is the sent part of one leader epoch of a local partition: here, the offsets 1200 to 1299. The checksums
+are those of its first and its last record, and `newest_ms` is its highest timestamp.
+
+Offsets alone do not say what was sent, because a restored or cloned disk gives other records the same offsets. But a
+node begins a new leader epoch at every start. So two logs have either the same records in an epoch, one perhaps fewer,
+or different ones from the first on. `Stretches.resume` finds the stretches that belong to the local log. A new disk or
+a re-created topic has another topic id, and therefore no stretches.
+
+`client/sites.py` describes the record that ends each transaction.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import secrets
+import time
+import zlib
+from collections.abc import Mapping, Sequence
+from enum import IntEnum
+from functools import partial
+
+import msgspec
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.comparing import Log
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.offsets import epoch_end, list_offsets
+from millstream.broker.client.sites import SENDER_KEY, SITE_TOPIC, Sender, decode_sender, twins_sentence
+from millstream.broker.extensions.mirrors.outgoing.offsets import Entry
+from millstream.broker.extensions.mirrors.outgoing.records import OutgoingBatch
+from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol.messages.list_offsets import LATEST
+from millstream.protocol.records import Record
+
+logger = logging.getLogger(__name__)
+
+# How many stretches the table keeps of a partition. A backup from before the oldest one is sent again.
+STRETCHES_MAX = 1000
+# For how long another site with the same name is reported after its last transaction was seen.
+TWIN_S = 900.0
+ID_BYTES = 6
+
+# A local partition: its topic, the id of that topic, and its index.
+PartitionKey = tuple[str, str, int]
+
+
+class Key(msgspec.Struct, frozen=True):
+    topic: str
+    id: str
+    partition: int
+    stretch: str
+
+
+class Stretch(msgspec.Struct, omit_defaults=True, frozen=True):
+    epoch: int
+    first: int
+    first_crc: int
+    end: int
+    last_crc: int
+    newest_ms: int
+    # How many offsets of the partition, up to `end`, were deleted before they were sent.
+    lost: int = 0
+
+
+class SiteTable:
+    """What was read of the table. It is kept across reconnections, so that only its new records cross the link."""
+
+    def __init__(self, name: str, cluster_id: str, node_id: int) -> None:
+        self.name = name
+        self.stretches: dict[PartitionKey, dict[str, Stretch]] = {}
+        self._own = Sender(cluster_id, node_id, secrets.token_hex(ID_BYTES))
+        # The last record that was read or written, and the last sender that this run has written.
+        self._last: Record | None = None
+        self._written: Sender | None = None
+        # Whether this run's first transaction is among the records so far. Earlier senders may be former disks.
+        self._has_sent = False
+        self._twin, self._twin_seen_s = "", -math.inf
+
+    @property
+    def twin(self) -> str:
+        """The cluster id of another site that has lately sent under this name, or ""."""
+        return self._twin if time.monotonic() - self._twin_seen_s < TWIN_S else ""
+
+    @property
+    def has_clone(self) -> bool:
+        return self.twin == self._own.cluster
+
+    @property
+    def warning(self) -> str:
+        return twins_sentence(self.name, self._own.cluster, twin) if (twin := self.twin) else ""
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the centre has not been told about this run, or about a change of `twin`."""
+        return self._written is None or self._written.twin != self.twin
+
+    def sender(self, sent_ms: int | None) -> Entry:
+        """The record that ends a transaction. `sent_ms` is that of `Sender`."""
+        return SENDER_KEY, msgspec.json.encode(msgspec.structs.replace(self._own, sent_ms=sent_ms, twin=self.twin))
+
+    def read_all(self, target: Client) -> None:
+        """Read the new records, and wait for the open transactions among them. Raises ClientError or KafkaError."""
+        log = self._log(target)
+        end = list_offsets(target, [log.partition], LATEST)[log.partition].offset
+        if self._last is not None:
+            found = log.record_at(self._last.offset)
+            if found is None or (found.key, found.value) != (self._last.key, self._last.value):
+                # The record was compacted, or the centre has lost it.
+                self.stretches, self._last, self._written, self._has_sent = {}, None, None, False
+        self._read(log, end)
+
+    def read_new(self, target: Client) -> None:
+        """Read what others have committed, without waiting for them. Raises ClientError or KafkaError."""
+        log = self._log(target)
+        if not self._follows(end := log.end()):
+            self._read(log, end)
+
+    def committed(self, records: Sequence[Record], target: Client) -> None:
+        """Note the records of an own transaction, with their offsets. Raises ClientError or KafkaError."""
+        if self._last is not None and records[0].offset <= self._last.offset:
+            raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, f"the target has lost records of {self._log(target)}")
+        self._written = decode_sender(records[-1])
+        if self._follows(records[0].offset) and records[-1].offset - records[0].offset == len(records) - 1:
+            for record in records:
+                self._apply(record)
+        else:
+            self.read_new(target)
+
+    def _log(self, target: Client) -> Log:
+        return Log(target, (SITE_TOPIC.format(self.name), 0))
+
+    def _follows(self, offset: int) -> bool:
+        """Whether at most the commit marker lies between the last known record and this offset."""
+        return offset <= (0 if self._last is None else self._last.offset + 2)
+
+    def _read(self, log: Log, end: int) -> None:
+        for record in log.records(log.start() if self._last is None else self._last.offset + 1, end):
+            self._apply(record)
+
+    def _apply(self, record: Record) -> None:
+        if record.key == SENDER_KEY:
+            self._note_sender(decode_sender(record))
+        else:
+            try:
+                key = msgspec.json.decode(record.key or b"", type=Key)
+                found = self.stretches.setdefault((key.topic, key.id, key.partition), {})
+                if record.value is None:
+                    found.pop(key.stretch, None)
+                else:
+                    found[key.stretch] = msgspec.json.decode(record.value, type=Stretch)
+            except msgspec.DecodeError:
+                topic = SITE_TOPIC.format(self.name)
+                raise ClientError(f"no mirror has written the record at offset {record.offset} of {topic}") from None
+        self._last = record
+
+    def _note_sender(self, sender: Sender) -> None:
+        # Two nodes of one site can both run the mirror for a moment.
+        is_neighbour = sender.cluster == self._own.cluster and sender.node != self._own.node
+        if sender.run == self._own.run:
+            self._has_sent = True
+        elif self._has_sent and not is_neighbour:
+            is_new = not self.twin
+            self._twin, self._twin_seen_s = sender.cluster, time.monotonic()
+            if is_new:
+                logger.warning("the mirror %s: %s", self.name, self.warning)
+
+
+class Evidence(IntEnum):
+    """Why a stretch counts as a part of the local log. The highest one decides among the stretches of an epoch."""
+
+    NONE = 0  # it has other records
+    UNCONTRADICTED = 1  # its first and its last record are no longer here
+    DELETED = 2  # all its offsets are deleted here, so no record is passed over because of it
+    FIRST_RECORD = 3
+    LAST_RECORD = 4
+
+
+class Stretches:
+    """The stretches of one local partition. `next_offset` is where sending resumes, and `leader_epoch` is before it."""
+
+    def __init__(self, key: PartitionKey, known: Mapping[str, Stretch]) -> None:
+        self._key, self._known = key, dict(known)
+        # The id of the stretch that further records of its epoch extend, or "".
+        self._open = ""
+        self.next_offset, self.leader_epoch, self.lost_records = 0, -1, 0
+
+    @property
+    def topic_id(self) -> str:
+        return self._key[1]
+
+    def resume(self, log: Log, current_epoch: int) -> None:
+        """Find the end of what was sent of `log`, or else its start. Raises ClientError or KafkaError."""
+        start, sent_end = log.start(), -1
+        by_epoch: dict[int, dict[str, Stretch]] = {}
+        for name, stretch in sorted(self._known.items(), key=lambda each: -each[1].end):
+            by_epoch.setdefault(stretch.epoch, {})[name] = stretch
+        for epoch, stretches in by_epoch.items():
+            if epoch > current_epoch or max(each.end for each in stretches.values()) <= sent_end:
+                continue
+            found_epoch, end = log.client.retry(partial(epoch_end, log.client, log.partition, epoch))
+            offsets, ranked = range(start, max(start, end) if found_epoch == epoch else start), []
+            for name, each in stretches.items():
+                evidence = _evidence(each, log, offsets, has_ended=epoch < current_epoch)
+                # Of stretches that nothing confirms, the shortest passes over the fewest records.
+                ranked.append((evidence, -each.end if evidence is Evidence.UNCONTRADICTED else each.end, name))
+            evidence, _, name = max(ranked)
+            if evidence is not Evidence.NONE and (end := min(stretches[name].end, offsets.stop)) > sent_end:
+                sent_end, self.leader_epoch, self.lost_records = end, epoch, stretches[name].lost
+                # One of several stretches could be that of a clone, which must not be extended.
+                self._open = name if evidence is Evidence.LAST_RECORD or len(stretches) == 1 else ""
+        self.next_offset = start if sent_end < 0 else sent_end
+
+    def add(self, batches: Sequence[OutgoingBatch], lost: int) -> list[Entry]:
+        """Add written batches, and return the entries to write to the table.
+
+        Each batch has records of one leader epoch. `lost` offsets before them were deleted before they were sent."""
+        self.lost_records += lost
+        changed: dict[str, Stretch | None] = {}
+        for batch in batches:
+            first, newest_ms = batch.sources[0][0], max(record.timestamp for record in batch.records)
+            stretch = self._known.get(self._open)
+            if stretch is None or stretch.epoch != batch.leader_epoch:
+                self._open = secrets.token_hex(ID_BYTES)
+                stretch = Stretch(batch.leader_epoch, first, _checksum(batch.records[0]), first, 0, newest_ms)
+            changed[self._open] = self._known[self._open] = msgspec.structs.replace(
+                stretch,
+                end=batch.next_offset,
+                last_crc=_checksum(batch.records[-1]),
+                newest_ms=max(newest_ms, stretch.newest_ms),
+                lost=self.lost_records,
+            )
+        if (excess := len(self._known) - STRETCHES_MAX) > 0:
+            for name in sorted(self._known.keys() - changed.keys(), key=lambda name: self._known[name].end)[:excess]:
+                changed[name] = None
+                del self._known[name]
+        return [
+            (msgspec.json.encode(Key(*self._key, name)), None if each is None else msgspec.json.encode(each))
+            for name, each in changed.items()
+        ]
+
+
+def _evidence(stretch: Stretch, log: Log, offsets: range, *, has_ended: bool) -> Evidence:
+    """Compare a stretch with the local log, which has `offsets` in the stretch's epoch."""
+    if stretch.end <= offsets.start:
+        return Evidence.DELETED
+    shared = range(max(stretch.first, offsets.start), min(stretch.end, offsets.stop))
+    if not shared or (stretch.end > offsets.stop and not has_ended):
+        return Evidence.NONE
+    if stretch.end - 1 in shared and (last := log.record_at(stretch.end - 1)):
+        return Evidence.LAST_RECORD if _checksum(last) == stretch.last_crc else Evidence.NONE
+    newest = log.last_record(shared.start, min(shared.stop, log.end()))
+    if newest is not None and newest.timestamp > stretch.newest_ms:
+        return Evidence.NONE
+    if stretch.first in shared and (first := log.record_at(stretch.first)):
+        return Evidence.FIRST_RECORD if _checksum(first) == stretch.first_crc else Evidence.NONE
+    return Evidence.UNCONTRADICTED
+
+
+def _checksum(record: Record) -> int:
+    """It is of the record and not of its batch, because compaction rewrites batches."""
+    return zlib.crc32(record.value or b"", zlib.crc32(b"%d %b " % (record.timestamp, record.key or b"")))

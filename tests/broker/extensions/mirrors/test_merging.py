@@ -1,0 +1,279 @@
+"""Mirrors of several sites that append to the topics of one centre."""
+
+import json
+import shutil
+from contextlib import ExitStack
+
+import pytest
+from support.mirrors import QUICK
+from support.thread_node import NOW_MS, ThreadNode
+from support.waiting import wait_until
+
+from millstream.broker.client.comparing import Log
+from millstream.broker.client.configs import describe_topics_configs
+from millstream.broker.client.mirrors import describe_mirror
+from millstream.broker.client.offsets import end_offsets
+from millstream.broker.client.sites import read_site
+from millstream.broker.client.topics import add_partitions, delete_topic
+from millstream.broker.extensions.backup import create_backup, restore_backup
+from millstream.broker.extensions.mirrors.outgoing.topics import partition_counts
+from millstream.broker.tools.cli.app import run
+from millstream.protocol.partitioner import partition_of
+
+TOPIC = "readings"
+PROMPT = {**QUICK, "linger.ms": "0"}
+
+
+class Site(ThreadNode):
+    def mirrors(self, *arguments):
+        return run(["mirrors", *arguments, "-b", self.bootstrap])
+
+    def merge(self, centre, name="north", **settings):
+        self.name = name
+        texts = PROMPT | {key.replace("_", "."): value for key, value in settings.items()}
+        options = [f"--set={key}={value}" for key, value in texts.items()]
+        assert not self.mirrors("create", name, "--to", centre.bootstrap, "--merge", *options)
+
+    def status(self):
+        return describe_mirror(self.client, self.name)
+
+    def partitions(self):
+        return [each for topic in self.status().topics for each in topic.partitions]
+
+    def wait_until_sent(self):
+        wait_until(lambda: not self.mirrors("sync", self.name))
+
+    def send(self, letters):
+        self.write(TOPIC, letters)
+        self.wait_until_sent()
+
+    def copy_disk(self, directory):
+        self.stop()
+        shutil.copytree(self.data, directory)
+        self.start()
+
+    def replace_disk(self, directory=None):
+        self.stop()
+        shutil.rmtree(self.data)
+        if directory is not None:
+            shutil.copytree(directory, self.data)
+        self.start()
+
+
+@pytest.fixture
+def start(tmp_path):
+    with ExitStack() as running:
+        yield lambda name, settings=None: running.enter_context(Site(tmp_path / name, settings))
+
+
+@pytest.fixture
+def centre(start):
+    return start("centre")
+
+
+@pytest.fixture
+def site(start, centre):
+    return start("site")
+
+
+def arrived(centre, topic=TOPIC):
+    """The committed records of each partition, once no transaction is open."""
+    logs = [Log(centre.client, (topic, index)) for index in centre.client.partitions(topic)]
+    wait_until(lambda: all(log.end() == end_of(log) for log in logs))
+    return [list(log.records(log.start(), log.end())) for log in logs]
+
+
+def end_of(log):
+    return end_offsets(log.client, [log.partition])[log.partition]
+
+
+def letters(centre):
+    return "".join(record.value.decode() for records in arrived(centre) for record in records)
+
+
+def listed(centre, capfd, *options):
+    capfd.readouterr()
+    assert not centre.mirrors("list", *options)
+    return capfd.readouterr().out
+
+
+def test_keys_of_sites_with_different_partitions_meet_in_order_with_the_name_of_their_site(start, centre, capfd):
+    centre.create(TOPIC, partitions=3)
+    for name, partitions in (("north", 3), ("south", 5)):
+        site = start(name)
+        site.create(TOPIC, partitions=partitions)
+        for index in range(partitions):
+            site.write(TOPIC, "ABCDEFGH"[index::partitions], index)
+            site.write(TOPIC, "abcdefgh"[index::partitions], index)
+        site.merge(centre, name)
+        site.wait_until_sent()
+
+    found = {}
+    for index, records in enumerate(arrived(centre)):
+        for record in records:
+            found.setdefault((record.key, index), []).append((record.value, record.timestamp, record.headers))
+    assert found == {
+        (key, partition_of(key, 3)): [
+            (value, NOW_MS, [("mirror.site", name)]) for name in (b"north", b"south") for value in (key.upper(), key)
+        ]
+        for key in (letter.encode() for letter in "abcdefgh")
+    }
+    assert centre.client.partitions(TOPIC) == [0, 1, 2]
+    rows = json.loads(listed(centre, capfd, "--json"))
+    assert [(row["name"], row["last_sent_ms"] >= NOW_MS, row["problem"]) for row in rows] == [
+        ("north", True, None),
+        ("south", True, None),
+    ]
+
+
+def test_centre_keeps_its_own_settings_and_partitions(site, centre):
+    site.create(TOPIC, "AB", partitions=2, configs={"retention.ms": "3600000", "cleanup.policy": "compact"})
+    site.merge(centre)
+    site.wait_until_sent()
+    add_partitions(site.client, TOPIC, 3)
+    wait_until(lambda: len(site.partitions()) == 3)
+    site.write(TOPIC, "C", 2)
+    site.wait_until_sent()
+
+    configs = describe_topics_configs(centre.client, [TOPIC])[TOPIC]
+    assert (configs["retention.ms"].value, configs["cleanup.policy"].value) == ("604800000", "delete")
+    assert (letters(centre), centre.client.partitions(TOPIC), site.status().skipped) == ("ABC", [0], [])
+
+
+def test_new_disk_and_new_topic_continue_and_are_not_taken_for_another_site(site, centre):
+    site.create(TOPIC, "ABC")
+    site.merge(centre)
+    site.wait_until_sent()
+    site.replace_disk()
+    site.create(TOPIC, "D")
+    site.merge(centre)
+    site.wait_until_sent()
+    delete_topic(site.client, TOPIC)
+    site.create(TOPIC, "EFG")
+
+    wait_until(lambda: len(letters(centre)) >= 7)
+    assert (letters(centre), site.status().warning, read_site(centre.client, "north").problem) == ("ABCDEFG", "", "")
+
+
+@pytest.mark.parametrize("new", ["x", "uvwxyz"])
+@pytest.mark.parametrize("deleted", [0, 1])
+def test_restored_disk_sends_exactly_what_the_centre_lacks(site, centre, tmp_path, new, deleted):
+    """The backup ends within a transaction, and the new records get the offsets and the epoch of sent ones."""
+    site.create(TOPIC, "ABC")
+    create_backup(str(site.data), str(tmp_path / "backup"))
+    site.write(TOPIC, "DE")
+    site.merge(centre)
+    site.wait_until_sent()
+    for letter in "FG":
+        site.stop()
+        site.start()
+        site.send(letter)
+
+    site.stop()
+    shutil.rmtree(site.data)
+    restore_backup(str(tmp_path / "backup"), str(site.data))
+    site.start()
+    site.write(TOPIC, new)
+    site.delete_before(TOPIC, deleted)
+    site.merge(centre)
+    site.wait_until_sent()
+    site.stop()
+    site.start()
+    site.send("!")
+
+    assert letters(centre) == f"ABCDEFG{new}!"
+    assert [each.lost_records for each in site.partitions()] == [0]
+
+
+def test_two_sites_with_one_name_are_noticed_and_lose_nothing(start, site, centre, capfd):
+    twin = start("twin")
+    for each, first in ((site, "A"), (twin, "a")):
+        each.create(TOPIC, first)
+        each.merge(centre)
+        each.wait_until_sent()
+    site.send("B")
+    twin.send("b")
+
+    assert letters(centre) == "AaBb"
+    for each in (site, twin):
+        wait_until(lambda each=each: "two sites have the same name" in each.status().warning)
+    wait_until(lambda: "two sites have the same name" in listed(centre, capfd))
+
+
+def test_clones_of_one_disk_are_noticed_and_send_each_record_once(start, site, centre, tmp_path):
+    site.create(TOPIC, "12")
+    site.merge(centre)
+    site.wait_until_sent()
+    site.copy_disk(tmp_path / "clone" / "data")
+    clone = start("clone")
+    clone.name = site.name
+    for own, other in ("Aa", "Bb", "Cc"):
+        site.send(own)
+        clone.send(other)
+
+    assert letters(centre) == "12AaBbCc"
+    wait_until(lambda: "copies of one disk" in site.status().warning)
+
+
+def test_batch_arrives_once_when_the_centre_first_refuses_a_part_of_it(site, centre):
+    centre.create(TOPIC, partitions=2, configs={"max.message.bytes": "300"})
+    site.create(TOPIC, partitions=2)
+    crowded = [letter for letter in "abcdefgh" if partition_of(letter.encode(), 2) == 0]
+    other = next(letter for letter in "abcdefgh" if letter not in crowded)
+    site.write(TOPIC, other + "".join(crowded) * 10)
+    site.write(TOPIC, crowded[0].upper(), 1)
+    site.merge(centre, compression_type="none")
+    site.wait_until_sent()
+
+    first, second = ("".join(each.value.decode() for each in records) for records in arrived(centre))
+    assert (first.replace(crowded[0].upper(), "", 1), second) == ("".join(crowded) * 10, other)
+    assert first.count(crowded[0].upper()) == 1
+
+
+def test_few_records_linger_and_many_do_not(site, centre):
+    site.create(TOPIC, "A")
+    site.merge(centre, linger_ms="3600000", fetch_max_bytes="1000")
+    site.wait_until_sent()
+    site.write(TOPIC, "B")
+    refreshed_ms = site.status().refreshed_ms
+    wait_until(lambda: site.status().refreshed_ms > refreshed_ms + 1000)
+    assert (letters(centre), [(each.state, each.lag) for each in site.partitions()]) == ("A", [("MIRRORING", 1)])
+
+    site.write(TOPIC, "C" * 7)
+    wait_until(lambda: letters(centre).startswith("ABC"))
+
+
+def test_site_without_records_is_listed_as_never_having_sent(site, centre, capfd):
+    site.merge(centre)
+    wait_until(lambda: partition_counts(centre.client, ["mirror-site.north.internal"]))
+    wait_until(lambda: site.services.cluster_id in listed(centre, capfd))
+    assert read_site(centre.client, "north").sent_ms is None
+
+    site.create(TOPIC, "A")
+    site.wait_until_sent()
+    sent_ms = wait_until(lambda: read_site(centre.client, "north").sent_ms)
+    end = centre.end_offset("mirror-site.north.internal")
+    site.stop()
+    site.start()
+    wait_until(lambda: Log(centre.client, ("mirror-site.north.internal", 0)).end() > end + 1)
+    assert read_site(centre.client, "north").sent_ms == sent_ms
+
+
+def test_options_and_commands_without_a_meaning_are_refused(site, centre, capfd):
+    def refusal(*arguments):
+        capfd.readouterr()
+        assert site.mirrors(*arguments) in (1, 2)
+        return capfd.readouterr().err
+
+    create = ["create", "north", "--to", centre.bootstrap, "--merge"]
+    assert "--merge needs --to" in refusal("create", "north", "--from", centre.bootstrap, "--merge")
+    assert "only for mirrors that copy to" in refusal("create", "in", "--from", centre.bootstrap, "-s", "linger.ms=1")
+    assert "no effect on a merging mirror" in refusal(*create, "--set", "groups.include=a")
+    assert "copies no schemas" in refusal(*create, "--schema-registry", f"http://{centre.bootstrap}")
+    site.merge(centre)
+    assert "mirror.merge cannot change" in refusal("alter", "north", "--reset", "mirror.merge")
+    assert "not meant to be equal" in refusal("verify", "north")
+    for command in ("promote", "failover", "pause", "copy-late"):
+        assert "always accept writes" in refusal(command, "north")
+    assert not site.mirrors("alter", "north", "--set", "compression.type=zstd")
+    assert not site.mirrors("delete", "north")
