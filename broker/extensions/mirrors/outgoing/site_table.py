@@ -99,7 +99,7 @@ class SiteTable:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the centre has not been told about this run, or about a change of `twin`."""
+        """Whether the table lacks a record of this run, or a change of `twin`."""
         return self._written is None or self._written.twin != self.twin
 
     def sender(self, sent_ms: int | None) -> Entry:
