@@ -10,8 +10,8 @@ from millstream import __version__
 PREVIOUS_RELEASE = "0.13.0"
 # The metadata.version whose formats every node writes. The previous release supports it.
 BASE_LEVEL = 35
-# Stands for the release of a node that does not name it, and does not support BASE_LEVEL.
-WITHOUT_BASE_LEVEL = "a release before 0.8.0"
+# Stands for the release of a node that does not name it.
+UNNAMED_RELEASE = "a release before 0.13.0"
 
 
 def release_rank(release: str) -> tuple[int, ...]:

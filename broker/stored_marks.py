@@ -26,6 +26,8 @@ APART_SUFFIX = "+"
 
 # Begins a cluster-wide min.insync.replicas that nodes have set, not an operator. "+2" means 2.
 AUTOMATIC = "+"
+# Among the published settings of a node: its default of min.insync.replicas depends on the replicas, and is not 1.
+MIN_ISR_BY_REPLICAS = "min.insync.replicas.by.replicas"
 
 # --- values of `PartitionImage.last_directory` ---
 # No directory has such an id.

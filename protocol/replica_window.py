@@ -17,8 +17,7 @@ leader then continues each partition where its last response ended, and the foll
                        int32    partition
                        int64    the offset
 
-A high watermark stands for a partition in which nothing else has changed. A leader of 0.12.0 sends them only if the
-first request has a second, empty field.
+A high watermark stands for a partition in which nothing else has changed.
 """
 
 from __future__ import annotations
@@ -32,7 +31,6 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import FetchRequest, FetchResponse
 
 TAG = 10_000
-HIGH_WATERMARKS_TAG = 10_001
 # Acknowledges nothing, and asks for no further records until the next fetch offset.
 PAUSE = -1
 
@@ -46,7 +44,7 @@ _HIGH_WATERMARK = Struct(">16siq")
 
 
 def offer(request: FetchRequest) -> None:
-    request.unknown_tagged_fields = [(TAG, _REQUEST.pack(-math.inf)), (HIGH_WATERMARKS_TAG, b"")]
+    request.unknown_tagged_fields = [(TAG, _REQUEST.pack(-math.inf))]
 
 
 def add_to_request(request: FetchRequest, sent_s: float, acknowledgements: Iterable[Acknowledgement]) -> None:

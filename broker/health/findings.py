@@ -5,7 +5,6 @@ its tags from 0, so Millstream uses 10000 to avoid a clash. Other brokers and cl
 
     request  10000: which findings are wanted: `node` or `all`
     response 10000: a list of findings
-    response 10005, 10006: more of them, only from nodes of 0.12.0
 """
 
 from __future__ import annotations
@@ -173,8 +172,5 @@ def findings_as_tags(findings: Sequence[Finding]) -> list[tuple[int, bytes]]:
 
 def findings_in(tagged_fields: Iterable[tuple[int, bytes]] | None) -> list[Finding] | None:
     """The findings in the tagged fields of a response. None if the broker that answered does not report findings."""
-    tags = dict(tagged_fields or ())
-    if HEALTH_TAG not in tags:
-        return None
-    lists = [tags[tag] for tag in (HEALTH_TAG, 10_005, 10_006) if tag in tags]
-    return [finding for each in lists for finding in msgspec.json.decode(each, type=list[Finding])]
+    field = dict(tagged_fields or ()).get(HEALTH_TAG)
+    return None if field is None else msgspec.json.decode(field, type=list[Finding])

@@ -20,7 +20,7 @@ from millstream.broker.config import BROKER_DEFINITIONS, MIN_ISR, SCOPES, Broker
 from millstream.broker.config.definition import render
 from millstream.broker.metadata.image import NO_CONFIGS, MetadataImage
 from millstream.broker.metadata.records import RESOURCE_BROKER, ConfigRecord
-from millstream.broker.stored_marks import AUTOMATIC, NODE_SETTINGS_RESOURCE
+from millstream.broker.stored_marks import AUTOMATIC, MIN_ISR_BY_REPLICAS, NODE_SETTINGS_RESOURCE
 from millstream.broker.topic_names import name_some
 from millstream.protocol.config_numbers import ConfigSource
 
@@ -29,9 +29,6 @@ NODE_SETTINGS = (RESOURCE_BROKER, NODE_SETTINGS_RESOURCE)
 # Longer values are cut. Only paths and lists of topics get so long, and other nodes merely compare these.
 VALUE_LENGTH_MAX = 500
 DECODED_MAX = 1024
-# Among the values of a node: its default of min.insync.replicas depends on the replicas. A node without this entry uses
-# 1. It is no field, because a controller of 0.12.0 would neither store a field nor remove it after a downgrade.
-MIN_ISR_BY_REPLICAS = "min.insync.replicas.by.replicas"
 
 _OTHER_UNITS = {name for each in BROKER_DEFINITIONS.values() for name, _ in each.derived_from}
 
@@ -115,11 +112,6 @@ def settings_by_node(image: MetadataImage) -> dict[int, SettingsHistory]:
 @lru_cache(DECODED_MAX)
 def _decoded(text: str) -> SettingsHistory:
     return msgspec.json.decode(text, type=SettingsHistory)
-
-
-def names_its_release(image: MetadataImage, node_id: int) -> bool:
-    """Whether the node last ran a release after 0.12.0, which names itself on each connection."""
-    return (settings := settings_of(image, node_id)) is not None and MIN_ISR_BY_REPLICAS in settings.values
 
 
 def operators_defaults(image: MetadataImage) -> dict[str, str]:

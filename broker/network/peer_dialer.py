@@ -26,13 +26,11 @@ from millstream.broker.network.peer_versions import (
     release_in,
 )
 from millstream.broker.platform.host_names import NEXT_ADDRESS_S, HostNames
-from millstream.broker.releases import BASE_LEVEL, PREVIOUS_RELEASE, WITHOUT_BASE_LEVEL, too_old
+from millstream.broker.releases import UNNAMED_RELEASE, too_old
 from millstream.broker.security import LoginFailed
 from millstream.broker.security.client import ClientSecurity
-from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.api_versions import ApiVersionsResponse
-from millstream.protocol.messages.cluster import RELEASE_TAG, DescribeClusterRequest, DescribeClusterResponse
 
 # How long one attempt waits for the first addresses of a name. The look-up goes on, and serves a later attempt.
 LOOKUP_WAIT_S = 2.0
@@ -139,8 +137,8 @@ class PeerDialer:
             await self._log_in(link, security, where)
             response = await self._request_versions(link, security, where)
             self._require_identity(response, where)
+            self._require_release(response, where)
             link.versions = PeerVersions.from_response(host_and_port(*address), response)
-            await self._require_release(link, link.versions, response, where)
         except BaseException:
             link.abort("this node closed the connection")
             raise
@@ -199,22 +197,10 @@ class PeerDialer:
         if cluster_id and self.cluster_id() not in ("", cluster_id):
             raise OtherCluster(f"{where} leads to a node of another cluster, {cluster_id}", cluster_id)
 
-    async def _require_release(
-        self, link: PeerLink, versions: PeerVersions, response: ApiVersionsResponse, where: str
-    ) -> None:
+    def _require_release(self, response: ApiVersionsResponse, where: str) -> None:
         release, _, oldest = release_in(response).partition(" ")
-        if not release and {ApiKey.FETCH, ApiKey.DESCRIBE_CLUSTER} <= versions.ranges.keys():
-            # Up to 0.12.0, a node names its release only in this response, and only as a broker.
-            request = DescribeClusterRequest(unknown_tagged_fields=[(RELEASE_TAG, b"")])
-            try:
-                async with asyncio.timeout(self.handshake_timeout_s):
-                    release = release_in(await link.send(request, DescribeClusterResponse, 0))
-            except TimeoutError:
-                raise PeerUnreachable(f"{where} accepts connections, but does not answer DescribeCluster") from None
-        if not release and versions.features.get("metadata.version", (0, BASE_LEVEL))[1] < BASE_LEVEL:
-            release = WITHOUT_BASE_LEVEL
         node = f"the node at {where}" if self.node_id is None else f"node {self.node_id}"
-        refusal = too_old(node, release or PREVIOUS_RELEASE) or too_old(
+        refusal = too_old(node, release or UNNAMED_RELEASE) or too_old(
             "this node", __version__, beside=release, oldest=oldest
         )
         if refusal:

@@ -22,7 +22,6 @@ from dataclasses import dataclass, field
 
 from millstream import __version__
 from millstream.broker.releases import PREVIOUS_RELEASE
-from millstream.protocol import Response
 from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, ApiKey, PrivateApiKey
 from millstream.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from millstream.protocol.messages.cluster import RELEASE_TAG
@@ -108,7 +107,7 @@ def identity_in(response: ApiVersionsResponse) -> tuple[int, str] | None:
     return None if packed is None else (int.from_bytes(packed[:4]), str(packed[4:], "utf-8", "replace"))
 
 
-def release_in(response: Response) -> str:
+def release_in(response: ApiVersionsResponse) -> str:
     return str(dict(response.unknown_tagged_fields or ()).get(RELEASE_TAG, b""), "utf-8", "replace")
 
 

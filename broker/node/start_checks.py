@@ -28,8 +28,6 @@ from functools import partial
 
 from millstream.broker.cluster import (
     FirstControllers,
-    ask_releases,
-    broker_connection,
     find_cluster,
     first_controllers,
     member_addresses,
@@ -50,7 +48,6 @@ from millstream.broker.metadata import (
     MetadataImage,
     is_recovered,
     name_partitions,
-    names_its_release,
     recovered_end_offset,
 )
 from millstream.broker.metadata_log import (
@@ -128,14 +125,10 @@ async def check_start(
     security.load()
     await listeners.check_addresses()
     await optional.check_settings()
-    names = HostNames(platform.look_up, lambda: platform.clock.monotonic_ms() / 1000)
-    connector = partial(PeerConnector, asyncio.get_running_loop(), names=names, jitter=platform.rng.random)
-    to_controllers = connector(security=security.security_of_controllers)
-    if found.metadata.cluster_id and not names_its_release(found.metadata, config.node_id):
-        to_brokers = connector(security=security.security_of_brokers)
-        await _refuse_old_nodes(found.metadata, config, to_brokers, to_controllers)
     if found.must_find_cluster:
-        await _find_cluster(found, config, to_controllers)
+        names = HostNames(platform.look_up, lambda: platform.clock.monotonic_ms() / 1000)
+        connector = partial(PeerConnector, asyncio.get_running_loop(), names=names, jitter=platform.rng.random)
+        await _find_cluster(found, config, connector(security=security.security_of_controllers))
     return found
 
 
@@ -253,22 +246,6 @@ def _awaits_uploads(partition: Partition, image: MetadataImage) -> bool:
     listed_end = image.remote_logs.get(partition.key, EMPTY_REMOTE_LOG).next_offset
     was_absent = not listed_end and recovered_end_offset(image, *partition.key) == 0
     return was_absent or partition.log.log_start_offset > listed_end
-
-
-async def _refuse_old_nodes(
-    image: MetadataImage, config: BrokerConfig, to_brokers: PeerConnector, to_controllers: PeerConnector
-) -> None:
-    """For the first start after an upgrade. Raises WrongDirectory if a running node of this cluster is too old."""
-    addresses, listener = {**image.members, **member_addresses(config)}, config.inter_broker_listener_name or ""
-    refusals = await ask_releases(
-        broker_connection(to_brokers, image, node_id, listener)
-        if node_id in image.brokers
-        else to_controllers.connection(partial(addresses.get, node_id), client_id="release", node_id=node_id)
-        for node_id in sorted({*image.brokers, *addresses})
-        if node_id != config.node_id and not names_its_release(image, node_id)
-    )
-    if refusal := next(filter(None, refusals), ""):
-        raise WrongDirectory(f"{refusal}. Nothing was changed")
 
 
 async def _find_cluster(found: DataDirectory, config: BrokerConfig, connector: PeerConnector) -> None:

@@ -12,9 +12,9 @@ from support.waiting import wait_until
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.messages.metadata import MetadataRequest
 
-pytestmark = [pytest.mark.exhaustive, pytest.mark.parametrize("release", ["0.11.0", "0.8.0", "0.7.0", "0.5.0"])]
+pytestmark = [pytest.mark.exhaustive, pytest.mark.parametrize("release", ["0.12.0", "0.8.0", "0.5.0"])]
 
-REFUSAL = r"node {} runs (?:{}|a release before 0.8.0), but .* Stop all nodes of older releases, upgrade them"
+REFUSAL = r"node {} runs a release before 0.13.0, but .* Stop all nodes of older releases, upgrade them"
 
 
 @pytest.fixture
@@ -26,33 +26,33 @@ def cluster(tmp_path, release):
     return cluster
 
 
-def files_of(node):
-    paths = (path for path in node.data_directory.rglob("*") if path.is_file())
-    return {path: (path.stat().st_size, path.stat().st_mtime_ns) for path in paths}
-
-
 def brokers_of(node):
     with RawClient(node.bootstrap) as client:
         return {each.node_id for each in client.call(MetadataRequest(topics=[]), version=9).brokers}
 
 
-def test_upgraded_node_changes_nothing_while_old_nodes_run(cluster, release):
+def test_upgraded_node_names_the_old_nodes_and_joins_when_they_are_upgraded(cluster):
+    first, second, third = cluster.nodes.values()
     with cluster:
-        node = cluster.nodes[1]
-        assert node.stop() == 0
-        former, node.source, before = node.source, None, files_of(node)
+        assert run(["topics", "create", "orders", "-b", cluster.bootstrap]) == 0
+        deliver(producer(cluster.bootstrap), "orders", [{"value": b"old"}])
+        assert first.stop() == 0
+        first.source = None
 
-        assert node.begin().wait(60) != 0
+        first.begin()
 
-        assert re.search(REFUSAL.format(2, release), node.log_text())
-        assert files_of(node) == before
-        node.kill()
-        node.source = former
-        node.start()
+        wait_until(lambda: all(re.search(REFUSAL.format(node_id), first.log_text()) for node_id in (2, 3)))
+        deliver(producer(second.bootstrap), "orders", [{"value": b"meanwhile"}])
+        second.kill()
+        third.kill()
+        second.source = third.source = None
+        second.begin()
+        third.start()
+        assert [each.value() for each in read_partition(third.bootstrap, "orders")] == [b"old", b"meanwhile"]
 
 
 @pytest.mark.parametrize("is_voter", [True, False], ids=["voter", "broker"])
-def test_forgotten_node_is_refused_until_it_is_upgraded(cluster, release, is_voter):
+def test_forgotten_node_is_refused_until_it_is_upgraded(cluster, is_voter):
     first, second, forgotten = cluster.nodes.values()
     if not is_voter:
         forgotten.settings |= {"process.roles": "broker", "listeners": f"PLAINTEXT://{forgotten.bootstrap}"}
@@ -69,7 +69,7 @@ def test_forgotten_node_is_refused_until_it_is_upgraded(cluster, release, is_vot
 
         forgotten.begin()
 
-        wait_until(lambda: re.search(REFUSAL.format(3, release), first.log_text() + second.log_text()))
+        wait_until(lambda: re.search(REFUSAL.format(3), first.log_text() + second.log_text()))
         wait_until(lambda: brokers_of(second) == {1, 2})
         deliver(producer(second.bootstrap), "orders", [{"value": b"new"}])
         first.restart()
@@ -80,7 +80,7 @@ def test_forgotten_node_is_refused_until_it_is_upgraded(cluster, release, is_vot
         assert [each.value() for each in read_partition(forgotten.bootstrap, "orders")] == [b"old", b"new"]
 
 
-def test_old_node_with_the_longest_metadata_log_is_refused(cluster, release):
+def test_old_node_with_the_longest_metadata_log_is_refused(cluster):
     """It is the only node that can become the active controller."""
     first, second, forgotten = cluster.nodes.values()
     with cluster:
@@ -94,7 +94,7 @@ def test_old_node_with_the_longest_metadata_log_is_refused(cluster, release):
 
         forgotten.begin()
 
-        wait_until(lambda: re.search(REFUSAL.format(3, release), first.log_text()))
+        wait_until(lambda: re.search(REFUSAL.format(3), first.log_text()))
         forgotten.kill()
         second.source = forgotten.source = None
         second.begin()

@@ -14,7 +14,6 @@ from support.faults.cluster_scenario import ClusterLoad, loaded
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import wait_until_all_in_sync
 from support.processes.former_version import (
-    WITHOUT_DEFAULT_MIN_ISR,
     former_ref,
     former_version,
     last_release,
@@ -25,7 +24,6 @@ from support.processes.raw_client import RawClient
 from support.waiting import wait_until
 
 from millstream import __version__
-from millstream.broker.cluster import write_first_features
 from millstream.broker.config import MIN_ISR
 from millstream.broker.metadata import METADATA_VERSION, RESOURCE_TOPIC
 from millstream.broker.releases import BASE_LEVEL
@@ -37,7 +35,6 @@ from millstream.protocol.messages.quorum import (
     DescribeQuorumRequestPartitionData,
     DescribeQuorumRequestTopicData,
 )
-from millstream.wal import OsFilesystem
 
 pytestmark = pytest.mark.exhaustive
 
@@ -47,15 +44,13 @@ def former(tmp_path: Path) -> Path:
     return former_version(former_ref(), tmp_path / "former")
 
 
-@pytest.fixture(params=[33, 35, 27])
-def cluster(request, tmp_path, former):
-    """A cluster at this metadata.version, whose nodes all run the former version."""
+@pytest.fixture
+def cluster(tmp_path, former):
+    """A cluster whose nodes all run the former version."""
     cluster = ClusterProcess(tmp_path, settings={"log.segment.bytes": "1048576"})
     for node in cluster.nodes.values():
         node.source = former
-        write_first_features(OsFilesystem(), str(node.data_directory), {METADATA_VERSION: request.param})
     with cluster:
-        assert levels_of(cluster) == {request.param}
         yield cluster
 
 
@@ -100,7 +95,6 @@ def test_follower_of_the_metadata_log_returns_before_the_level_is_raised(cluster
     assert levels_of(cluster) == before
 
 
-@pytest.mark.parametrize("cluster", [BASE_LEVEL], indirect=True)
 def test_node_of_the_previous_release_is_not_refused_when_it_hangs_or_restarts(cluster, former):
     with loaded(cluster.bootstrap) as load:
         assert cluster.nodes[1].stop() == 0
@@ -125,16 +119,12 @@ def minimums_of(cluster, topic):
     return values
 
 
-def test_default_min_isr_holds_only_while_no_node_runs_0_12_0(tmp_path):
-    cluster, former = ClusterProcess(tmp_path), former_version(WITHOUT_DEFAULT_MIN_ISR, tmp_path / "former")
-    for node in cluster.nodes.values():
-        node.source = former
-    steps = [(1, None, "1"), (2, None, "1"), (3, None, "2"), (2, former, "1"), (1, former, "1"), (2, None, "1")]
-    with cluster, loaded(cluster.bootstrap, min_insync_replicas=None) as load:
-        for node_id, source, expected in [*steps, (1, None, "2")]:
+def test_default_min_isr_is_the_same_on_the_nodes_of_both_releases(cluster, former):
+    with loaded(cluster.bootstrap, min_insync_replicas=None) as load:
+        for node_id, source in [(1, None), (2, None), (1, former)]:
             assert cluster.nodes[node_id].stop() == 0
             come_back(cluster, load, node_id, source)
-            assert minimums_of(cluster, load.topic) == {expected}
+            assert minimums_of(cluster, load.topic) == {"2"}
 
 
 def test_forgotten_node_of_the_last_release_is_named(tmp_path, capsys):

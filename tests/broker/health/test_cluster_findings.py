@@ -10,7 +10,6 @@ from millstream.broker.event_loop.slices import finish
 from millstream.broker.extensions.admin.safe_to_stop import nodes_that_stop_with, partitions_that_need, why_quorum_needs
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
 from millstream.broker.health.findings import (
-    ADVISORY,
     HEALTH_TAG,
     Finding,
     Kind,
@@ -271,20 +270,6 @@ def test_finding_is_advisory_for_a_reader_that_does_not_know_its_kind():
 
     assert [(each.kind, each.is_advisory) for each in received] == [("disk_full", False), ("new", True)]
     assert findings_in(None) is None
-
-
-@pytest.mark.parametrize("tag", [10_005, 10_006])
-def test_advisory_findings_of_the_previous_release_are_read(tag):
-    [finding] = findings_in([(HEALTH_TAG, b"[]"), (tag, b'[{"kind":"leftover_files","severity":"","problem":""}]')])
-
-    assert finding.is_advisory
-
-
-def test_previous_release_takes_no_advisory_kind_for_a_problem():
-    """0.12.0 ignores `is_advisory`, and has this list. Delete the test when it is no longer the previous release."""
-    known = {"leftover_files", "outside_service_fails", "store_variable_conflicts", "settings_differ"}
-
-    assert known | {"setting_without_effect", "remote_objects_unknown", "remote_objects_inherited"} >= ADVISORY
 
 
 def test_unavailable_node_comes_before_its_results():

@@ -10,6 +10,7 @@ from support.network.served import LIMITS, Served, serve, until
 
 from millstream.broker.network import Api, ConnectionPool, PeerConnection, PeerUnreachable
 from millstream.broker.network.connection_pool import CONNECTIONS_MAX
+from millstream.broker.network.peer_versions import identity_field
 from millstream.broker.request import Deferred
 from millstream.protocol import ApiKey
 from millstream.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
@@ -22,6 +23,7 @@ class Node(Served):
     def apis(self):
         self.ports, self.responses = [], []
         versions = ApiVersionsResponse(api_keys=[ApiVersion(api_key=ApiKey.PRODUCE, min_version=8, max_version=8)])
+        versions.unknown_tagged_fields = identity_field(2, "")
         return {
             ApiKey.API_VERSIONS: Api(ApiKey.API_VERSIONS, 0, 5, lambda *_: versions),
             ApiKey.PRODUCE: Api(ApiKey.PRODUCE, 8, 8, self._keep),

@@ -16,6 +16,7 @@ from support.network.served import LIMITS, Client, Served, serve, until
 
 from millstream.broker.handlers import sasl_authenticate, sasl_handshake
 from millstream.broker.network import Api, LoginRules, PeerConnector, peer
+from millstream.broker.network.peer_versions import identity_field
 from millstream.broker.platform.clock import SystemClock
 from millstream.broker.request import RequestContext
 from millstream.broker.security import (
@@ -107,7 +108,8 @@ class ForNodes(Expiring):
         apis = super().apis()
         versions = [ApiVersion(api_key=key, min_version=0, max_version=api.max_version) for key, api in apis.items()]
         old = apis[ApiKey.API_VERSIONS]
-        return {**apis, old.key: replace(old, max_version=4, handle=lambda *_: ApiVersionsResponse(api_keys=versions))}
+        response = ApiVersionsResponse(api_keys=versions, unknown_tagged_fields=identity_field(2, ""))
+        return {**apis, old.key: replace(old, max_version=4, handle=lambda *_: response)}
 
 
 class OnThread(PlainServer):

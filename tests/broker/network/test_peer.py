@@ -16,6 +16,7 @@ from support.processes.ports import free_ports
 from millstream import __version__
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.network import PeerConnection, PeerRefused, PeerTooOld, PeerUnreachable
+from millstream.broker.network.peer_versions import identity_field
 from millstream.broker.releases import PREVIOUS_RELEASE
 from millstream.broker.security.client import ClientSecurity
 from millstream.protocol import ErrorCode, encode
@@ -42,6 +43,7 @@ TOPICS = 6_000
 def supporting(**ranges: tuple[int, int]) -> ApiVersionsResponse:
     keys = {**ApiKey.__members__, **PrivateApiKey.__members__}
     return ApiVersionsResponse(
+        unknown_tagged_fields=identity_field(2, ""),
         api_keys=[ApiVersion(api_key=keys[n], min_version=low, max_version=high) for n, (low, high) in ranges.items()],
         supported_features=[SupportedFeatureKey(name="metadata.version", min_version=25, max_version=35)],
     )
@@ -382,40 +384,23 @@ def test_features_of_the_node_are_known_while_connected() -> None:
 
 
 @pytest.mark.parametrize(
-    ("releases", "level", "refusal"),
+    ("releases", "refusal"),
     [
-        (f"{__version__} {PREVIOUS_RELEASE}", 35, None),
-        (f"99.0.0-dev {__version__}", 36, None),
-        ("", 35, None),
-        ("", 34, "the node at .* runs a release before 0.8.0, but .* Stop all nodes of older releases"),
-        ("0.11.0 0.10.0", 35, "runs 0.11.0, but"),
-        (f"{PREVIOUS_RELEASE}-dev 0.11.0", 35, "-dev, but"),
-        ("99.0.0 98.0.0", 36, f"this node runs {__version__}, but 99.0.0 runs only beside 98.0.0 or later"),
+        (f"{__version__} {PREVIOUS_RELEASE}", None),
+        (f"{PREVIOUS_RELEASE} 0.12.0", None),
+        (f"99.0.0-dev {__version__}", None),
+        ("", "the node at .* runs a release before 0.13.0, but .* Stop all nodes of older releases"),
+        (f"{PREVIOUS_RELEASE}-dev 0.12.0", "-dev, but"),
+        ("99.0.0 98.0.0", f"this node runs {__version__}, but 99.0.0 runs only beside 98.0.0 or later"),
     ],
 )
-def test_node_connects_only_to_a_neighbouring_release(releases, level, refusal):
+def test_node_connects_only_to_a_neighbouring_release(releases, refusal):
     async def scenario(nodes):
         nodes.other.supports = supports = supporting()
-        supports.supported_features[0].max_version = level
         supports.unknown_tagged_fields = [(RELEASE_TAG, releases.encode())] if releases else None
         with pytest.raises(PeerTooOld, match=refusal) if refusal else nullcontext():
             await nodes.peer.connect()
         assert nodes.peer.is_connected == (refusal is None)
-
-    run_scenario(scenario)
-
-
-def test_broker_that_ends_before_it_names_its_release_is_not_taken_for_too_old():
-    async def scenario(nodes):
-        nodes.other.supports = supporting(FETCH=(4, 17), DESCRIBE_CLUSTER=(0, 2))
-        connecting = asyncio.create_task(nodes.peer.connect())
-        await nodes.other.wait_for(1)
-
-        await nodes.other.close_connections()
-
-        with pytest.raises(PeerUnreachable) as failure:
-            await connecting
-        assert not isinstance(failure.value, PeerTooOld)
 
     run_scenario(scenario)
 

@@ -30,7 +30,7 @@ class OtherNode:
     def __init__(self, world, name, identity=(2, "ours")):
         self.process = world.machine(name).start_process()
         self.versions = ApiVersionsResponse(api_keys=[ApiVersion(api_key=key, max_version=99) for key in APIS])
-        self.versions.unknown_tagged_fields = identity and identity_field(*identity)
+        self.versions.unknown_tagged_fields = identity_field(*identity)
         self.delay_s = self.byte_s = self.connections = 0
         self.is_deaf = False
         world.network.listen(self.process, lambda: Served(self), PORT, is_serving=True)
@@ -224,9 +224,8 @@ def test_another_node_is_not_accepted(nodes, identity, error, text):
         nodes.connected("wrong")
 
 
-@pytest.mark.parametrize("identity", [None, (2, "")])
-def test_node_of_an_earlier_release_or_without_a_cluster_is_accepted(nodes, identity):
-    OtherNode(nodes.world, "other", identity)
+def test_node_without_a_cluster_is_accepted(nodes):
+    OtherNode(nodes.world, "other", (2, ""))
     assert nodes.connected("other").is_connected
 
 

@@ -28,8 +28,6 @@ WITHOUT_OBJECT_OWNERS = "4dcd82d4"
 WITHOUT_LINEAGE = "5b82ca88"
 # Release 0.12.0, the last without the file `applied-setup`.
 WITHOUT_APPLIED_SETUP = "91b0845d"
-# Release 0.12.0, the last in which min.insync.replicas is 1 unless it is set.
-WITHOUT_DEFAULT_MIN_ISR = "91b0845d"
 
 
 def former_ref() -> str:

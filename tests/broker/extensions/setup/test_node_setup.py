@@ -16,7 +16,7 @@ from support.faults.directory_tree import tree
 from support.faults.refusals import refused_start
 from support.processes import confluent
 from support.processes.broker_process import BrokerProcess
-from support.processes.former_version import WITHOUT_APPLIED_SETUP, former_version
+from support.processes.former_version import WITHOUT_APPLIED_SETUP, former_version, last_release
 from support.processes.ports import free_ports, free_run_of_ports
 from support.processes.secure_broker import SecureBroker
 
@@ -166,7 +166,7 @@ def test_restart_keeps_a_retention_that_was_raised_to_its_former_value_after_app
 def test_upgrade_keeps_manual_changes_and_the_former_release_starts_again(file, tmp_path, capfd):
     file.write_text(SETUP + INTERN)
     broker = BrokerProcess(tmp_path, {"setup.file": str(file)})
-    former = broker.source = former_version(WITHOUT_APPLIED_SETUP, tmp_path / "former")
+    broker.source = former_version(WITHOUT_APPLIED_SETUP, tmp_path / "former")
     with broker:
         change_by_hand(broker)
         broker.source = None
@@ -175,7 +175,7 @@ def test_upgrade_keeps_manual_changes_and_the_former_release_starts_again(file, 
             assert "60000000" not in shown(broker, capfd, "configs describe topic orders")
             assert "intern" not in shown(broker, capfd, "users list")
 
-        broker.source = former
+        broker.source = former_version(last_release(), tmp_path / "previous")
         assert prices(broker.restart().bootstrap) == PRICES
 
 
