@@ -23,6 +23,12 @@ def plain_text(text: str) -> str:
     return "".join([each if each.isprintable() else ascii(each)[1:-1] for each in text])
 
 
+def without_middle(text: str, characters_max: int) -> str:
+    """`text`, or its start and its end around "…" if it is too long."""
+    kept = (characters_max - 1) // 2
+    return text if len(text) <= characters_max else f"{text[:kept]}…{text[-kept:]}"
+
+
 def count_text(count: int, noun: str) -> str:
     """A count with its noun, for example "1 message" or "2,000 messages"."""
     return f"{count:,} {noun}" if count == 1 else f"{count:,} {noun}s"

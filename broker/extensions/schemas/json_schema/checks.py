@@ -4,7 +4,8 @@ They check no meta-schema. They read the keywords of the schema's draft that the
 kind or a reference to nothing. So they accept harmless flaws, such as an empty `required` or one example without a
 list. Definitions that nothing refers to do not count.
 
-The tables also accept what only the meta-schema of a draft allows, such as a list in `items` in draft 2019-09.
+Each document has its own draft, or else that of the schema that lists it. The tables also accept what only the
+meta-schema of a draft allows, such as a list in `items` in draft 2019-09.
 """
 
 from __future__ import annotations
@@ -13,13 +14,14 @@ from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import Any
 
-from millstream.broker.extensions.schemas.json_schema.references import PARTS_BY_NAME, Documents
+from millstream.broker.extensions.schemas.json_schema.references import PARTS_BY_NAME, Documents, Place
 from millstream.broker.extensions.schemas.json_text import write_json
 
 TEXT_IN_ERRORS_MAX = 100
 _TYPES = ("array", "boolean", "integer", "null", "number", "object", "string")
 
 _Test = Callable[[Any], bool]
+_Tables = tuple[Mapping[str, _Test], Mapping[str, _Test]]
 
 
 def _is(*kinds: type) -> _Test:
@@ -80,7 +82,7 @@ _VALUES_2019: Mapping[str, _Test] = {
 }
 _ANY_LIMITS = dict.fromkeys(("exclusiveMinimum", "exclusiveMaximum"), _either(_NUMBER, _is(bool)))
 # By a part of the address in `$schema`. Any other schema is read as draft 7.
-_DRAFTS = {
+_DRAFTS: Mapping[str, _Tables] = {
     "draft-04": (_PARTS_4, _VALUES_4),
     "json-schema.org/schema": (_PARTS_4, {**_VALUES, **_ANY_LIMITS}),
     "draft-06": (_PARTS_6, _VALUES_6),
@@ -92,19 +94,20 @@ _DRAFTS = {
 
 def check_json_schema(documents: Documents) -> None:
     """Raises ValueError with the reason, or RecursionError."""
-    root = documents.roots[0].content
-    draft = root.get("$schema", "") if isinstance(root, dict) else ""
-    if not isinstance(draft, str | None):
+    root = documents.roots[0]
+    if isinstance(root.content, dict) and not isinstance(root.content.get("$schema"), str | None):
         raise ValueError("$schema must be a string")
-    parts, values = next(tables for name, tables in _DRAFTS.items() if name in (draft or ""))
-    waiting, seen = [root], set()
+    root_tables = _tables_at(root, _DRAFTS[""])
+    waiting, seen = [(root.content, root_tables)], set()
     while waiting:
-        content = waiting.pop()
+        content, tables = waiting.pop()
         if not isinstance(content, dict) or id(content) in seen:
             continue
         seen.add(id(content))
+        parts, values = tables
         if isinstance(content.get("$ref"), str):
-            waiting.append(documents.look_up(content).content)
+            target = documents.look_up(content)
+            waiting.append((target.content, _tables_at(target, root_tables)))
             if values is not _VALUES_2019:  # the earlier drafts ignore everything beside a reference
                 continue
         for key, value in content.items():
@@ -113,4 +116,14 @@ def check_json_schema(documents: Documents) -> None:
                 text = repr(value) if isinstance(value, str) else write_json(value)
                 raise ValueError(f"{text[:TEXT_IN_ERRORS_MAX]} is not valid as the value of {key}")
             if key in parts:
-                waiting += value.values() if key in PARTS_BY_NAME else value if isinstance(value, list) else [value]
+                inner = value.values() if key in PARTS_BY_NAME else value if isinstance(value, list) else [value]
+                waiting += [(each, tables) for each in inner]
+
+
+def _tables_at(place: Place | None, otherwise: _Tables) -> _Tables:
+    """The tables for the nearest `$schema` around `place`."""
+    while place is not None:
+        if isinstance(place.content, dict) and isinstance(draft := place.content.get("$schema"), str):
+            return next(tables for name, tables in _DRAFTS.items() if name in draft)
+        place = place.parent
+    return otherwise

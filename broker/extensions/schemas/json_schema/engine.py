@@ -26,7 +26,7 @@ from urllib.parse import unquote
 # The CPU time of one request, and the least that one check counts. Each value adds more than a usual check needs, so
 # that a file of any length fits.
 REQUEST_S_MAX, USUAL_S, USUAL_S_PER_BYTE, USUAL_S_PER_SCHEMA_BYTE = 2.0, 200e-6, 1e-6, 1e-8
-# The memory of the process, what each byte of a task adds to it, and the memory of one pattern. \p{L} alone has 45 kB.
+# How much the process may grow, what each byte of a task adds to that, and the memory of one pattern. \p{L} has 45 kB.
 MEMORY_BYTES_MAX, MEMORY_PER_BYTE, PATTERN_BYTES_MAX = 256 * 2**20, 32, 32 * 2**20
 IDLE_S_MAX = 5
 # Begins a pointer to nothing, which stands for a reference that cannot be resolved.
@@ -135,6 +135,7 @@ def _serve() -> None:
         return "", True
 
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    mapped_bytes = _mapped_bytes()
     while True:
         signal.alarm(IDLE_S_MAX)
         select.select([sys.stdin], [], [])
@@ -142,11 +143,21 @@ def _serve() -> None:
         began_s = time.process_time()
         texts, value, left_s = marshal.load(sys.stdin.buffer)
         signal.setitimer(signal.ITIMER_PROF, left_s)
-        with suppress(ValueError):  # macOS has no such limit, and a lower one may apply already
-            memory_bytes = MEMORY_BYTES_MAX + MEMORY_PER_BYTE * (len(value) + _length(texts))
-            resource.setrlimit(resource.RLIMIT_AS, (memory_bytes, resource.getrlimit(resource.RLIMIT_AS)[1]))
+        if mapped_bytes is not None:
+            memory_bytes = mapped_bytes + MEMORY_BYTES_MAX + MEMORY_PER_BYTE * (len(value) + _length(texts))
+            with suppress(ValueError):  # a lower limit applies already
+                resource.setrlimit(resource.RLIMIT_AS, (memory_bytes, resource.getrlimit(resource.RLIMIT_AS)[1]))
         marshal.dump((*answer(texts, value), time.process_time() - began_s), sys.stdout.buffer)
         sys.stdout.buffer.flush()
+
+
+def _mapped_bytes() -> int | None:
+    """What RLIMIT_AS counts: also reserved addresses, and mapped files such as the archive of all locales.
+
+    None on macOS, which has no such limit."""
+    with suppress(OSError), open("/proc/self/statm", "rb") as file:
+        return int(file.read().split()[0]) * resource.getpagesize()
+    return None
 
 
 if __name__ == "__main__":

@@ -18,6 +18,7 @@ from jsonschema_rs import RegexOptions
 
 from millstream.broker.extensions.schemas.expansion import Expansion
 from millstream.broker.extensions.schemas.json_schema.engine import UNLISTED, JsonEngine, Texts, compile_schema
+from millstream.broker.extensions.schemas.json_schema.java_patterns import for_engine
 from millstream.broker.extensions.schemas.json_schema.references import Documents, Place
 from millstream.broker.extensions.schemas.json_text import read_first_json, write_json
 
@@ -26,11 +27,6 @@ ROOT_PARTS_MAX = 100
 # What a command checks in its own process: the keys and items of the schema, the memory of each pattern, the bytes of
 # the value, and those times the keys and items.
 FAST_SIZE_MAX, FAST_PATTERN_BYTES_MAX, FAST_VALUE_BYTES_MAX, FAST_STEPS_MAX = 2000, 256 * 1024, 32 * 1024, 2_000_000
-
-# What Java accepts in a pattern, and the engine refuses or reads differently: as in [\w-.] and /users/{id}.
-_FOREIGN = re.compile(r"\\[dswDSW]-|\\[pPux]\{[^{}]*\}|\\.|\{[0-9]+,?[0-9]*\}|[{}]", re.DOTALL)
-_SPELLINGS = {"{": r"\{", "}": r"\}", r"\<": "<", r"\>": ">", r"\A": "^", r"\Z": "$", r"\z": "$"}
-_SPELLINGS |= {rf"\{name}-": rf"\{name}\x2d" for name in "dswDSW"}
 
 
 class JsonValues:
@@ -70,7 +66,7 @@ class JsonValues:
 def is_found(pattern: str, name: str, engine: JsonEngine) -> bool:
     """Whether a part of `name` matches. Raises ValueError if that cannot be checked."""
     if (pattern, name) not in engine.found:
-        schema = json.dumps({"pattern": _for_engine(pattern)})
+        schema = json.dumps({"pattern": for_engine(pattern)})
         engine.found[pattern, name] = not engine.problem((("urn:pattern", schema),), json.dumps(name).encode())
     return engine.found[pattern, name]
 
@@ -117,9 +113,9 @@ def _texts_for_engine(documents: Documents) -> Texts:
         if place.parent is None or place.bases[0] != place.parent.bases[0]:  # for `$dynamicRef`
             part["id" if "draft-04" in place.draft else "$id"] = quote(place.bases[0], safe="%/:?=&+")
         if isinstance(part.get("pattern"), str):
-            part["pattern"] = _for_engine(part["pattern"])
+            part["pattern"] = for_engine(part["pattern"])
         if isinstance(part.get("patternProperties"), dict):
-            part["patternProperties"] = {_for_engine(key): each for key, each in part["patternProperties"].items()}
+            part["patternProperties"] = {for_engine(key): each for key, each in part["patternProperties"].items()}
     return tuple((root.key, write_json(root.content)) for root in documents.roots)
 
 
@@ -129,7 +125,3 @@ def _pointer(place: Place) -> str:
         steps.append("/" + quote(place.key.replace("~", "~0").replace("/", "~1")))
         place = place.parent
     return f"{place.key}#{''.join(reversed(steps))}"
-
-
-def _for_engine(pattern: str) -> str:
-    return _FOREIGN.sub(lambda part: _SPELLINGS.get(part[0], part[0]), pattern)

@@ -15,11 +15,14 @@ from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
 from millstream.broker.extensions.schemas.values.doubts import Doubt, DoubtReport
 from millstream.broker.extensions.schemas.values.framing import name_bytes
 from millstream.broker.extensions.schemas.values.schemas import WRITTEN_WITH, ValueSchema, require_packages
+from millstream.broker.text import without_middle
 from millstream.protocol.records.varint import read_varint
 
 # How many other versions of its subject an encoder looks for.
 VERSIONS_MAX = 1000
 ID_MAX = 2**31 - 1
+# A reason can quote a whole value.
+REASON_CHARACTERS_MAX = 400
 _ONLY_REFUSALS = DoubtReport("value", lambda sentence: None)
 _NO_OBJECT = Doubt('is no JSON object, and is accepted only because the schema has no "type": write an object in { }')
 
@@ -130,7 +133,8 @@ class Encoder:
             raise self._mismatch(error) from None
 
     def _mismatch(self, error: Exception) -> ValueError:
-        return ValueError(f"it does not match the schema {self._schema.id}: {error}")
+        reason = without_middle(str(error), REASON_CHARACTERS_MAX)
+        return ValueError(f"it does not match the schema {self._schema.id}: {reason}")
 
     def _encode_text(self, text: str) -> Encoded:
         if self._format.check_json is not None and (data := compact_object(text)) is not None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from itertools import permutations
 from typing import Any
 
 import pytest
@@ -254,3 +255,21 @@ def test_references_that_only_lead_to_each_other_are_accepted_but_cannot_be_comp
 
     with pytest.raises(ValueError, match="refers to itself"):
         json_problems(schema, schema)
+
+
+ONLY_IN_DRAFT = {
+    "http://json-schema.org/draft-04/schema#": {"minimum": 0, "exclusiveMinimum": True},
+    "http://json-schema.org/draft-07/schema#": {"exclusiveMinimum": 0, "items": [{}]},
+    "https://json-schema.org/draft/2020-12/schema": {"exclusiveMinimum": 0, "dependencies": 1},
+}
+
+
+@pytest.mark.parametrize("pointer", ["", "#/properties/a"])
+@pytest.mark.parametrize(("own", "listed"), list(permutations(ONLY_IN_DRAFT, 2)))
+def test_each_document_is_checked_by_its_own_draft(own, listed, pointer):
+    schema = {"$schema": own, "properties": {"a": ONLY_IN_DRAFT[own], "b": {"$ref": f"other.json{pointer}"}}}
+
+    assert parse(schema, other_json={"$schema": listed, "properties": {"a": ONLY_IN_DRAFT[listed]}})
+    assert parse(schema, other_json={"properties": {"a": ONLY_IN_DRAFT[own]}})
+    with pytest.raises(ValueError, match="is not valid as the value of"):
+        parse(schema, other_json={"$schema": listed, "properties": {"a": ONLY_IN_DRAFT[own]}})

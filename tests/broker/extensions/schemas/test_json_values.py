@@ -107,8 +107,14 @@ def test_pattern_that_backtracks_too_often_is_an_error_and_no_verdict(place):
         (r"^[\p{L} .'-]{1,255}x?$", "Zoë O'Neil", "R2D2"),
         ("^(none|[0-9a-f]{65536})$", "none", "0f"),
         ("^a$", "a", "a\n"),
+        (r"^\p{XDigit}{4}\P{Alnum}$", "0aF9é", "0aG9é"),
+        (r"^\w[\p{Punct}\p{Blank}x]+[^\p{Digit}]$", "a$+ xé", "a$+ x7"),
+        (r"^[\p{L}-_]+$", "Zoë-a_b", "R2D2"),
+        (r"^[\p{Alnum}-_{]+\d-\w$", "a-_{7-b", "a^7-b"),
+        (r"^\Q1.5 [€]\d\E+$", r"1.5 [€]\dd", r"105 [€]\d"),
+        (r"^\[\d[\]\Q^-\E]$", "[7^", "[7_"),
     ],
-    ids=range(8),
+    ids=range(14),
 )
 def test_ordinary_pattern_is_understood(pattern, right, wrong):
     writer = encoder({"pattern": pattern})
@@ -154,6 +160,14 @@ def test_refusal_names_the_place_and_the_reason(engine):
     assert accepts(writer, json.dumps({"lines": [2**64]}))
     with pytest.raises(ValueError, match=rf"{2**64 + 1} is greater than the maximum of {2**64} \(at \$\.lines\[1\]\)"):
         writer.encode({"lines": [1, 2**64 + 1]})
+
+
+@pytest.mark.parametrize("schema", [{"type": "integer"}, {"maxLength": 9}, {"anyOf": [{"enum": ["b" * 9000]}, False]}])
+def test_refusal_quotes_only_the_ends_of_a_large_value(schema):
+    with pytest.raises(ValueError, match=r"aaa….*\(at \$\.text\)") as refusal:
+        encoder({"properties": {"text": schema}}).encode({"text": "a" * 200_000})
+
+    assert len(str(refusal.value)) < 500
 
 
 COUNT = {"type": "integer"}
@@ -249,6 +263,18 @@ def test_check_that_is_only_large_or_deep_is_made():
     writer = encoder(order, engine=JsonEngine())
 
     assert [accepts(writer, json.dumps(each)) for each in (DEEP, [{"code": "12"}] * 50_000)] == [True, True]
+
+
+def test_mapped_file_does_not_count_as_memory(tmp_path, monkeypatch):
+    """glibc maps the archive of all locales, and free-threaded Python reserves a gigabyte."""
+    with open(tmp_path / "archive", "wb") as file:
+        file.truncate(2**30)
+    mapping = f"import mmap; f = open({file.name!r}); KEPT = mmap.mmap(f.fileno(), 0, access=mmap.ACCESS_READ)"
+    (tmp_path / "sitecustomize.py").write_text(mapping)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    writer = encoder({"items": {"pattern": r"^\p{L}{1,50}$"}}, engine=JsonEngine())
+
+    assert [accepts(writer, json.dumps([text] * 50_000)) for text in ("Zoë", "R2D2")] == [True, False]
 
 
 def test_request_ends_at_its_limit_but_a_command_goes_on():
