@@ -10,13 +10,14 @@ import urllib.request
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from functools import lru_cache
 from http import HTTPStatus
 from http.client import HTTPException
 from typing import IO, Any
 from urllib.error import HTTPError, URLError
-from urllib.parse import unquote, urljoin, urlsplit
+from urllib.parse import urljoin, urlsplit
 
-from millstream.broker.hosts import resolver_name
+from millstream.broker.hosts import basic_authorization, resolver_name, split_login
 
 REDIRECTS_MAX = 10
 # What a request raises. ValueError is for an address or a header that cannot be sent.
@@ -69,15 +70,18 @@ class HttpClient:
         connect_s = min(self.timeout_s, self.connect_timeout_s or self.timeout_s)
         options: dict[str, Any] = {"timeout": urllib3.Timeout(connect=connect_s, read=self.timeout_s), "retries": False}
         if parts.scheme == "https":
-            tls = self.tls or system_tls()
-            options |= {"ssl_context": tls, "assert_hostname": None if tls.check_hostname else False}
+            options["ssl_context"] = self.tls or _kept_system_tls(ssl.get_default_verify_paths())
+            options["assert_hostname"] = False if self.tls and not self.tls.check_hostname else None
         proxy = urllib.request.getproxies().get(parts.scheme) if self.uses_proxy else None
         pool: urllib3.ProxyManager | urllib3.HTTPConnectionPool
         with _plain_errors():
             if proxy and not urllib.request.proxy_bypass(parts.netloc):
-                proxy = proxy if "://" in proxy else f"http://{proxy}"
-                login = urllib3.make_headers(proxy_basic_auth=unquote(urllib3.util.parse_url(proxy).auth or "") or None)
-                pool = urllib3.ProxyManager(proxy, proxy_headers=login, **options)
+                address, login = split_login(proxy)
+                pool = urllib3.ProxyManager(
+                    address if "://" in address else f"http://{address}",
+                    proxy_headers={"Proxy-Authorization": basic_authorization(login)} if login else None,
+                    **options,
+                )
             else:
                 host = resolver_name(parts.hostname or "")
                 pool = urllib3.PoolManager(**options).connection_from_host(host, parts.port, parts.scheme)
@@ -124,6 +128,12 @@ def system_tls() -> ssl.SSLContext:
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     context.set_alpn_protocols(["http/1.1"])
     return context
+
+
+@lru_cache(1)
+def _kept_system_tls(_paths: ssl.DefaultVerifyPaths) -> ssl.SSLContext:
+    """Loading the authorities takes longer than a request. urllib3 changes the context, so nothing else gets it."""
+    return system_tls()
 
 
 def reason_of(error: BaseException) -> str:

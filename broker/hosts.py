@@ -86,3 +86,22 @@ def host_text(host: str) -> str:
 
 def host_and_port(host: str, port: int) -> str:
     return f"{host_text(host)}:{port}"
+
+
+def split_login(address: str) -> tuple[str, str]:
+    """An HTTP address without its login, and that login as USER:PASSWORD, or "".
+
+    A login ends at the last @, so it can have any character without an escape, such as a slash."""
+    import re
+    from urllib.parse import unquote
+
+    rest = re.sub(r"^\w+://", "", address)
+    login, _, host = rest.rpartition("@")
+    return address.removesuffix(rest) + host, unquote(login if ":" in login or not login else f"{login}:")
+
+
+def basic_authorization(login: str) -> str:
+    """The value of an HTTP header for USER:PASSWORD."""
+    from base64 import b64encode
+
+    return f"Basic {b64encode(login.encode(errors='surrogateescape')).decode()}"

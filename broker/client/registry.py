@@ -5,22 +5,20 @@ from __future__ import annotations
 import json
 import re
 import ssl
-from base64 import b64encode
 from http import HTTPStatus
 from typing import Any
-from urllib.parse import unquote, urlsplit
+from urllib.parse import urlsplit
 
 from millstream.broker.client.connection import CONNECT_TIMEOUT_S
 from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.client.registry_answers import wrong_form
-from millstream.broker.hosts import host_text
+from millstream.broker.hosts import basic_authorization, host_text, split_login
 
 RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 # The compatibility levels as users write them. A registry has them in capitals.
 LEVELS = ("none", *(level + suffix for level in ("backward", "forward", "full") for suffix in ("", "_transitive")))
 
 _NEXT_URL = re.compile(r",\s*(?=https?://)", re.I)
-_SCHEME = re.compile(r"(?:\w+://)?")
 _PATH_OF_ALL_REGISTRIES = "/subjects?limit=1"
 _REGISTRATION = re.compile(r"/subjects/[^/]+/versions")
 
@@ -84,7 +82,7 @@ class _Node:
         self._tls = tls
         self._headers = {"Accept": "application/json"}
         if login:
-            self._headers["Authorization"] = f"Basic {b64encode(login.encode(errors='surrogateescape')).decode()}"
+            self._headers["Authorization"] = basic_authorization(login)
         self.address = f"{parts.scheme}://{host_text(host)}" + (f":{port}" if port else "")
 
     def ask(self, method: str, path: str, body: Any) -> Any:
@@ -113,16 +111,12 @@ class _Node:
 
 
 def split_addresses(url: str) -> list[tuple[str, str]]:
-    """Each address of a list with commas, and its login as USER:PASSWORD, or "".
-
-    A login ends at the last @, so its password can have any character without an escape, such as a slash."""
+    """Each address of a list with commas, and its login as USER:PASSWORD, or ""."""
     found = []
     for part in _NEXT_URL.split(url.strip(", ")):
-        _, rest = _SCHEME.split(part, maxsplit=1)
-        login, _, hosts = rest.rpartition("@")
-        first, *others = [each.strip() for each in hosts.split(",")]
-        login = unquote(login if ":" in login or not login else f"{login}:")
-        found += [(part.removesuffix(rest) + first, login), *((each, "") for each in others)]
+        addresses, login = split_login(part)
+        first, *others = [each.strip() for each in addresses.split(",")]
+        found += [(first, login), *((each, "") for each in others)]
     return found
 
 

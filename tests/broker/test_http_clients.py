@@ -7,6 +7,7 @@ import socket
 import ssl
 import subprocess
 import sys
+from base64 import b64decode
 from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 
@@ -163,6 +164,18 @@ def test_authority_of_the_system_needs_no_key_usage(tmp_path, monkeypatch):
         assert get(server.url) == (200, b"hello")
 
 
+def test_authorities_of_the_system_are_loaded_once(tmp_path, monkeypatch):
+    authority, own = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("127.0.0.1").configure_cert(own)
+    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
+
+    with serving(answer(), answer(), tls=own) as server:
+        assert get(server.url) == (200, b"{}")
+        (tmp_path / "ca.pem").write_text("")
+        assert get(server.url, client=FOLLOWING) == (200, b"{}")
+
+
 @pytest.mark.parametrize("status", [301, 302, 303])
 def test_redirect_is_followed_without_headers_and_body(status):
     with serving(answer(b"there")) as other, serving(redirect(other.url, status)) as server:
@@ -257,15 +270,20 @@ def test_proxy_for_https_sees_no_login(monkeypatch):
     assert "Authorization" not in request.headers
 
 
-def test_login_of_the_proxy_is_sent_to_it_and_never_shown(monkeypatch):
-    client = HttpClient(timeout_s=TIMEOUT_S, uses_proxy=True)
+@pytest.mark.parametrize("scheme", ["", "http://"])
+@pytest.mark.parametrize("login", ["alice:a%40b", "alice:a/b#c?d@e", "DOMAIN\\alice:[a]", "zoë:пароль"])
+def test_login_of_the_proxy_is_sent_to_it(monkeypatch, scheme, login):
     with serving(answer()) as proxy, serving() as server:
-        monkeypatch.setenv("http_proxy", proxy.url.replace("http://", "alice:a%40b@"))
-        get(server.url, client=client)
-        monkeypatch.setenv("http_proxy", proxy.url.replace("//", "//alice:secret/@"))
-        with pytest.raises(FAILURES) as failure:
-            get(f"{server.url}/?secret", client=client)
-    assert proxy.requests[0].headers["Proxy-Authorization"] == "Basic YWxpY2U6YUBi"
+        monkeypatch.setenv("http_proxy", proxy.url.replace("http://", f"{scheme}{login}@"))
+        get(server.url, client=HttpClient(timeout_s=TIMEOUT_S, uses_proxy=True))
+    sent = proxy.requests[0].headers["Proxy-Authorization"].removeprefix("Basic ")
+    assert b64decode(sent).decode() == login.replace("%40", "@")
+
+
+def test_login_of_the_proxy_is_never_shown(monkeypatch):
+    monkeypatch.setenv("http_proxy", "http://alice:secret/@127.0.0.1:no-port")
+    with serving() as server, pytest.raises(FAILURES) as failure:
+        get(f"{server.url}/?secret", client=HttpClient(timeout_s=TIMEOUT_S, uses_proxy=True))
     assert "secret" not in str(failure.value)
 
 

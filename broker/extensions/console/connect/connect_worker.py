@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from base64 import b64encode
+import ssl
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from typing import Any, TypeVar
-from urllib.parse import unquote, urlsplit
+from urllib.parse import urlsplit
 
 from millstream.broker.blocking_http import system_tls
+from millstream.broker.hosts import basic_authorization, split_login
 from millstream.broker.network.http_client import exchange
 
 RESPONSE_BYTES_MAX = 16 * 1024 * 1024
@@ -52,12 +53,11 @@ class Worker:
     behind one proxy and differ only in the path."""
 
     def __init__(self, url: str) -> None:
-        scheme, _, rest = url.partition("://")
-        # Split off the login before `urlsplit`, because a password may contain an unescaped `/`, `?` or `#`.
-        login, _, place = rest.rpartition("@")
-        parts = urlsplit(f"{scheme}://{place}")
+        address, login = split_login(url)
+        parts = urlsplit(address)
         self._host = parts.hostname or ""
         self._is_encrypted = parts.scheme == "https"
+        self._tls: ssl.SSLContext | None = None
         try:
             self._port = parts.port or (443 if self._is_encrypted else 80)
         except ValueError:
@@ -66,9 +66,7 @@ class Worker:
         self.name = parts.netloc + self._path
         self._headers = {"Host": parts.netloc, "Accept": "application/json", "Content-Type": "application/json"}
         if login:
-            user, _, password = login.partition(":")
-            encoded = b64encode(f"{unquote(user)}:{unquote(password)}".encode()).decode()
-            self._headers["Authorization"] = f"Basic {encoded}"
+            self._headers["Authorization"] = basic_authorization(login)
         self._requests = asyncio.Semaphore(REQUESTS_MAX)
 
     async def read(self, path: str, kind: type[T], timeout_s: float) -> T:
@@ -125,8 +123,9 @@ class Worker:
         return answer
 
     async def _exchange(self, method: str, path: str, body: bytes) -> tuple[int, bytes]:
-        # On a thread, because loading the system's CA certificates would block the event loop.
-        tls = await asyncio.to_thread(system_tls) if self._is_encrypted else None
+        if self._is_encrypted and self._tls is None:
+            # On a thread, because loading the system's CA certificates would block the event loop.
+            self._tls = await asyncio.to_thread(system_tls)
         return await exchange(
             (self._host, self._port),
             method,
@@ -134,7 +133,7 @@ class Worker:
             headers=self._headers,
             response_bytes_max=RESPONSE_BYTES_MAX,
             body=body,
-            tls=tls,
+            tls=self._tls,
         )
 
 
