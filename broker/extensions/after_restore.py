@@ -3,6 +3,7 @@
 | file in the data directory | the broker |
 |---|---|
 | `keep-old-records` | turns off each retention limit that the restored records of a topic exceed |
+| `pause-mirrors` | pauses the incoming mirrors, which would repeat what their source has deleted since the backup |
 | `rewind-groups` | moves the positions of groups back that are beyond the end of its partitions |
 
 Each file stays until its work is done, so a crash only repeats the work. `restore` cannot do it, because it sees one
@@ -13,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
@@ -21,13 +22,16 @@ from functools import partial
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.rewinding import rewind_positions
-from millstream.broker.cluster import Forwarder
+from millstream.broker.cluster import ControllerChannel, Forwarder
 from millstream.broker.config.tiering_settings import AS_TOTAL
+from millstream.broker.controller.mirrors import pauses_after_restore
 from millstream.broker.event_loop.background import Drainer, in_worker
+from millstream.broker.extensions.lifted_retention import UNLIMITED, LiftedRetention, undoing_options
+from millstream.broker.extensions.mirrors.changes import request_change
 from millstream.broker.extensions.setup.own_client import OwnClient, OwnConnections
 from millstream.broker.handler_support import Services
 from millstream.broker.health.findings import Finding, Kind, Severity
-from millstream.broker.log import KEEP_OLD_RECORDS, REWIND_GROUPS, Disk, awaited
+from millstream.broker.log import KEEP_OLD_RECORDS, PAUSE_MIRRORS, REWIND_GROUPS, Disk, awaited
 from millstream.broker.metadata import CONSUMER_OFFSETS, RESOURCE_TOPIC, is_internal, recovered_end_offset
 from millstream.broker.network import Address, Dispatcher
 from millstream.broker.partition import Partition
@@ -47,10 +51,9 @@ TIMEOUT_MS = 10_000
 RETRY_S = 1.0
 # How long a cluster's only broker keeps its clients waiting for the rewind.
 CLOSED_S_MAX = 30.0
-UNLIMITED = "-1"
 
 
-async def keep_old_records(services: Services, forwarder: Forwarder, disk: Disk) -> None:
+async def keep_old_records(services: Services, forwarder: Forwarder, disk: Disk, lifted: LiftedRetention) -> None:
     """Call it before retention begins. Raises StorageError, also if the controller refuses a change."""
     path = f"{services.config.data_directory}/{KEEP_OLD_RECORDS}"
     now_ms = services.clock.now_ms()
@@ -59,19 +62,58 @@ async def keep_old_records(services: Services, forwarder: Forwarder, disk: Disk)
         if partition.log.is_open and not is_internal(partition.topic):
             found = await awaited(partition.log.without_blocking(partial(_exceeded_limits, partition, now_ms)))
             exceeded.setdefault(partition.topic, set()).update(found)
-    for topic, limits in exceeded.items():
-        while limits:
-            try:
-                await _turn_off(services, forwarder, topic, sorted(limits))
-                break
-            except KafkaError as error:
-                if error.code not in (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_CONTROLLER):
-                    raise StorageError(
-                        f"retention would delete restored records of {topic}, and cannot be turned off: {error}. To "
-                        f"accept that loss, remove {path}"
-                    ) from None
-                await asyncio.sleep(RETRY_S)
+    image = services.metadata.image
+    changes = {
+        topic: _without_limits(image.topic_configs(topic), limits) for topic, limits in exceeded.items() if limits
+    }
+    former = {
+        topic: {name: own.get(name) for name, value in changed.items() if own.get(name) != value}
+        for topic, changed in changes.items()
+        for own in [image.topic_configs(topic)]
+    }
+    await lifted.add(former)
+    for topic, changed in changes.items():
+        await _until_decided(
+            partial(_alter_topic, services, forwarder, topic, changed),
+            f"retention would delete restored records of {topic}, and cannot be turned off",
+            path,
+        )
+        if former[topic]:
+            logger.warning(
+                "retention of %s is turned off, because it would delete restored records. To turn it on again: "
+                "millstream configs alter topic %s %s",
+                topic,
+                topic,
+                undoing_options(former[topic]),
+            )
     await in_worker(disk.remove, path)
+
+
+async def pause_mirrors(
+    services: Services, channel: ControllerChannel, wait_applied: Callable[[int], Awaitable[None]], disk: Disk
+) -> None:
+    """Call it before this broker's mirrors begin. Raises StorageError, also if the controller refuses a change."""
+    path = f"{services.config.data_directory}/{PAUSE_MIRRORS}"
+    for pause in pauses_after_restore(services.metadata.image):
+        await _until_decided(
+            partial(request_change, channel, wait_applied, pause),
+            f"the mirror {pause.mirror} could delete restored records, and cannot be paused",
+            path,
+        )
+        logger.warning("the restore has paused a mirror. To continue it: millstream mirrors resume %s", pause.mirror)
+    await in_worker(disk.remove, path)
+
+
+async def _until_decided(change: Callable[[], Awaitable[object]], problem: str, path: str) -> None:
+    """Repeat a change until a controller answers."""
+    while True:
+        try:
+            await change()
+            return
+        except KafkaError as error:
+            if error.code not in (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_CONTROLLER):
+                raise StorageError(f"{problem}: {error}. To accept that loss, remove {path}") from None
+            await asyncio.sleep(RETRY_S)
 
 
 def _exceeded_limits(partition: Partition, now_ms: int) -> list[str]:
@@ -90,11 +132,16 @@ def _exceeded_limits(partition: Partition, now_ms: int) -> list[str]:
     return [name for name in is_exceeded if is_exceeded[name]]
 
 
-async def _turn_off(services: Services, forwarder: Forwarder, topic: str, limits: list[str]) -> None:
+def _without_limits(settings: Mapping[str, str], limits: set[str]) -> dict[str, str]:
+    """The changes that turn off these limits of a topic."""
+    changes = dict.fromkeys(sorted(limits), UNLIMITED)
+    if settings.get("remote.log.copy.disable", "").lower() == "true":  # the local limits must then equal the total ones
+        changes |= {f"local.{name}": str(AS_TOTAL) for name in sorted(limits)}
+    return changes
+
+
+async def _alter_topic(services: Services, forwarder: Forwarder, topic: str, changes: Mapping[str, str]) -> None:
     """Returns when this broker has applied the change. Raises KafkaError."""
-    former, changes = services.metadata.image.topic_configs(topic), dict.fromkeys(limits, UNLIMITED)
-    if former.get("remote.log.copy.disable", "").lower() == "true":  # the local limits must then equal the total ones
-        changes |= {f"local.{name}": str(AS_TOTAL) for name in limits}
     configs = [AlterableConfig(name=name, value=value) for name, value in changes.items()]
     resource = AlterConfigsResource(resource_type=RESOURCE_TOPIC, resource_name=topic, configs=configs)
     context = RequestContext(ApiKey.INCREMENTAL_ALTER_CONFIGS, 0, 0, internal_session(services.node_id))
@@ -103,18 +150,6 @@ async def _turn_off(services: Services, forwarder: Forwarder, topic: str, limits
     result = answer.responses[0]
     if result.error_code not in (ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
         raise KafkaError(ErrorCode(result.error_code), result.error_message or "")
-    if undoing := [
-        f"--set {name}={former[name]}" if name in former else f"--delete {name}"
-        for name, value in changes.items()
-        if former.get(name) != value
-    ]:
-        logger.warning(
-            "retention of %s is turned off, because it would delete restored records. To turn it on again: millstream "
-            "configs alter topic %s %s",
-            topic,
-            topic,
-            " ".join(undoing),
-        )
 
 
 class GroupRewind:

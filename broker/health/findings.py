@@ -63,6 +63,7 @@ class Kind(StrEnum):
     LEFTOVER_FILES = "leftover_files"
     REPLICAS_UNKNOWN = "replicas_unknown"
     GROUPS_NOT_REWOUND = "groups_not_rewound"
+    RETENTION_TURNED_OFF = "retention_turned_off"
     ISOLATED = "isolated"
     CERTIFICATE_INVALID = "certificate_invalid"
     CERTIFICATE_EXPIRES = "certificate_expires"
@@ -92,6 +93,7 @@ class Kind(StrEnum):
 # an object store, and scripts wait for a healthy cluster before they restart the next node.
 ADVISORY = {Kind.SETTINGS_DIFFER, Kind.SETTING_WITHOUT_EFFECT, Kind.LEFTOVER_FILES, Kind.OUTSIDE_SERVICE_FAILS}
 ADVISORY |= {Kind.STORE_VARIABLE_CONFLICTS, Kind.REMOTE_OBJECTS_UNKNOWN, Kind.REMOTE_OBJECTS_INHERITED}
+ADVISORY |= {Kind.RETENTION_TURNED_OFF}  # the operator may need the old records for days
 
 
 class Finding(msgspec.Struct, frozen=True):

@@ -15,7 +15,7 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.coordination import Coordinator
 from millstream.broker.handler_support import Services
 from millstream.broker.health.findings import Finding
-from millstream.broker.log import KEEP_OLD_RECORDS, REWIND_GROUPS, Disk
+from millstream.broker.log import KEEP_OLD_RECORDS, LIFTED_RETENTION, PAUSE_MIRRORS, REWIND_GROUPS, Disk
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataImage, restored_ms
 from millstream.broker.network import Address, Api, Dispatcher, Listener
 from millstream.broker.node.core import NodeCore
@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from millstream.broker.extensions.faults.control import FaultControl, ResetStep
     from millstream.broker.extensions.faults.members import OpenMembers
     from millstream.broker.extensions.faults.rules import ResetOptions
+    from millstream.broker.extensions.lifted_retention import LiftedRetention
     from millstream.broker.extensions.mirrors.mirrors import Mirrors
     from millstream.broker.extensions.schemas.http_port import RegistryPort
     from millstream.broker.extensions.schemas.registry import SchemaRegistry
@@ -69,6 +70,7 @@ class OptionalParts:
         self._admin_port: AdminPort | None = None
         self._mirroring: Mirroring | None = None
         self._rewind: GroupRewind | None = None
+        self._lifted: LiftedRetention | None = None
 
     # --- checks, before anything on the disk changes -----------------------------------------------------------
 
@@ -173,10 +175,19 @@ class OptionalParts:
         Metadata from a backup can have a shorter retention, so it counts too if the cluster has returned to it."""
         former, disk = self._former_metadata, Disk(self._platform.filesystem, 1)
         has_returned = has_old_metadata and restored_ms(former) != restored_ms(services.metadata.image)
-        if self._is_asked_for(KEEP_OLD_RECORDS) or (has_returned and former.cluster_id):
+        keeps_records = self._is_asked_for(KEEP_OLD_RECORDS) or (has_returned and former.cluster_id)
+        if keeps_records or self._is_asked_for(LIFTED_RETENTION):
             from millstream.broker.extensions.after_restore import keep_old_records
+            from millstream.broker.extensions.lifted_retention import LiftedRetention
 
-            await keep_old_records(services, metadata.forwarder, disk)
+            self._lifted = LiftedRetention(disk, self._config.data_directory, services.metadata)
+            await self._lifted.open()
+            if keeps_records:
+                await keep_old_records(services, metadata.forwarder, disk, self._lifted)
+        if self._is_asked_for(PAUSE_MIRRORS):
+            from millstream.broker.extensions.after_restore import pause_mirrors
+
+            await pause_mirrors(services, metadata.channel, metadata.quorum.wait_applied, disk)
 
     def after_joining(self, services: Services, metadata: MetadataServices) -> None:
         if self._config.is_broker:
@@ -232,6 +243,8 @@ class OptionalParts:
         """What is wrong with the outside services of mirrors and telemetry, or still open after a restore."""
         if self._rewind is not None:
             yield from self._rewind.findings()
+        if self._lifted is not None:
+            yield from self._lifted.findings(self._config.node_id)
         if self._mirroring is not None:
             yield from self._mirroring.findings()
         if self._telemetry is not None:

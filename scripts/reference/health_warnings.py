@@ -196,6 +196,10 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "A restored node has not yet checked whether groups are beyond the end of its partitions.",
         "Keep the producers stopped, and start all nodes. If it lasts, the node's log says why.",
     ),
+    Kind.RETENTION_TURNED_OFF: (
+        "A restored node has turned off the retention of topics, to keep their old records.",
+        "[Set the retention again](../operations/backup.md#keep-old-records) when you no longer need these records.",
+    ),
     Kind.REPLICAS_UNKNOWN: (
         "The node has partitions on its disk that the metadata does not assign to it. The metadata was restored from "
         "a backup, or belongs to another cluster.",

@@ -34,6 +34,7 @@ _TOPIC_CHANGES: Mapping[MirrorState, tuple[MirrorState, ...]] = {
     MirrorState.FAILED: (MirrorState.MIRRORING, MirrorState.LOG_TRUNCATION),
     MirrorState.LOG_TRUNCATION: (MirrorState.FAILED,),
 }
+RESTORED = "this cluster began with a backup"
 # A failed partition can only be resumed while its topic is in one of these states.
 _RESUMABLE = (MirrorState.MIRRORING, MirrorState.PAUSED, MirrorState.FAILED)
 
@@ -50,6 +51,9 @@ def set_topic_state(image: MetadataImage, change: SetTopicState) -> tuple[list[M
         if states == {state} == {MirrorState.FAILED} and change.reason != topic.reason:
             records += _with_state(topic, state, change.reason)  # The topic stays FAILED. Only the reason changes.
             continue
+        if topic.state == state == MirrorState.PAUSED and change.reason and not topic.reason:
+            records.append(MirrorTopicRecord(topic_id, topic.mirror, topic.source_topic_id, state, change.reason))
+            continue  # a restore marks a topic that was paused before
         if states == {state} or (state is MirrorState.STOPPING and all(each.is_promoted for each in states)):
             continue  # the topic has this state already, or its partitions are stopping or stopped
         # Refuse to pause during LOG_TRUNCATION: the new state would hide that a partition must still be truncated.
@@ -60,6 +64,19 @@ def set_topic_state(image: MetadataImage, change: SetTopicState) -> tuple[list[M
             continue
         records += _with_state(topic, state, change.reason)
     return records, refusals
+
+
+def pauses_after_restore(image: MetadataImage) -> list[SetTopicState]:
+    """The changes that stop all copying, so that restored topics keep the records that their source has deleted."""
+    topic_ids: dict[tuple[str, MirrorState], list[bytes]] = {}
+    for copy in image.mirror_topics.values():
+        states = {copy.state_of(index) for index in range(len(image.topics_by_id[copy.topic_id].partitions))}
+        # A mirrored topic cannot be paused while a partition is in the state LOG_TRUNCATION. Mark such a topic as
+        # FAILED instead, which also stops the copying.
+        state = MirrorState.FAILED if MirrorState.LOG_TRUNCATION in states else MirrorState.PAUSED
+        if not MirrorState(copy.state).is_promoted:
+            topic_ids.setdefault((copy.mirror, state), []).append(copy.topic_id)
+    return [SetTopicState(mirror, ids, state, RESTORED) for (mirror, state), ids in topic_ids.items()]
 
 
 def _with_state(topic: MirrorTopic, state: MirrorState, reason: str) -> list[MetadataRecord]:

@@ -15,7 +15,6 @@ from millstream.broker.metadata import (
 
 OUTSIDE_THE_DATA = ("configuration files", "certificates")
 ONLY_IN_METADATA = (
-    StateKind.SETTINGS,
     StateKind.ACLS,
     StateKind.USERS,
     StateKind.QUOTAS,
@@ -37,10 +36,11 @@ def left_out_of_backup(image: MetadataImage, lacking: Iterable[str]) -> list[str
     return [*_kinds_in(lacking), *(["objects of tiered storage"] if has_objects else []), *OUTSIDE_THE_DATA]
 
 
-def left_out_of_recovery(topics: Iterable[str], lacking: Iterable[str]) -> list[str]:
+def left_out_of_recovery(topics: Iterable[str], lacking: Iterable[str], *, has_group_settings: bool) -> list[str]:
     """`topics` were found, except for the partitions `lacking`. Nothing shows whether the cluster had other topics."""
     absent = sorted(_OF_TOPIC.keys() - set(topics))
-    return [*ONLY_IN_METADATA, *_kinds_in(lacking), *(f"{_OF_TOPIC[topic]} (none found)" for topic in absent)]
+    settings = "settings of topics" if has_group_settings else StateKind.SETTINGS
+    return [settings, *ONLY_IN_METADATA, *_kinds_in(lacking), *(f"{_OF_TOPIC[each]} (none found)" for each in absent)]
 
 
 def _kinds_in(partitions: Iterable[str]) -> list[str]:

@@ -58,7 +58,8 @@ from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE
 from millstream.wal import Buffer, CorruptionError, OsFilesystem, StorageError, read_committed, sync_data, sync_error
 
 SNAPSHOT = f"{METADATA}/snapshot"
-SKIPPED_FILES = {LOCK_FILE, BACKUP_LOCK_FILE, CLAIM_FILE, PROBE_FILE, RESERVE_FILE, f"{LINEAGE_FILE}.tmp"}
+SKIPPED_FILES = {LOCK_FILE, BACKUP_LOCK_FILE, CLAIM_FILE, PROBE_FILE, RESERVE_FILE}
+SKIPPED_FILES |= {f"{LINEAGE_FILE}.tmp", "queue-settings.tmp"}  # a node writes these during a backup, too
 SKIPPED_SUFFIXES = (".deleted", ".tmp", ".cleaned", ".damaged")
 
 # How often the metadata log is copied again because a snapshot was taken meanwhile.

@@ -6,6 +6,7 @@ is lost (`left_out.py`). Where a value is unknown, the new metadata has one that
 | value | chosen |
 |---|---|
 | retention of a topic | unlimited, so that no record is deleted before an operator has set it again |
+| settings of groups and queues | those in `queue-settings` |
 | settings of internal topics | those that the broker gives them |
 | leader epoch of a partition | from the clock, and unclean: other nodes may have used any lower one |
 | remote segments | none. The topics in `object-lineage` are tiered, so that `tiering/lost_segments.py` finds them |
@@ -21,12 +22,12 @@ from __future__ import annotations
 import os
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from millstream.broker.cluster import read_first_users, write_first_users
+from millstream.broker.cluster import read_first_users, read_queue_settings, write_first_users
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.node_settings import NODE_ID_STEP, PROCESSES_DIRECTORY
 from millstream.broker.controller import internal_topic, newest_levels
@@ -146,10 +147,12 @@ class Recovered:
     tiered: Sequence[str]
     lineage_problem: str
     unverified: Sequence[str]
+    queue_settings: Sequence[ConfigRecord]
 
     @property
     def left_out(self) -> list[str]:
-        return left_out_of_recovery((found.topic for found in self.partitions), self.missing)
+        topics = (found.topic for found in self.partitions)
+        return left_out_of_recovery(topics, self.missing, has_group_settings=bool(self.queue_settings))
 
 
 def recover_partitions(
@@ -193,6 +196,7 @@ def recover_partitions(
             tiered=sorted({found.topic for found in partitions if found.topic_id in lineages}),
             lineage_problem=problem,
             unverified=sorted(name for directory in nodes for name in _unverified(directory, partitions)),
+            queue_settings=_queue_settings(data, counts),
         )
         if only_check:
             return checked
@@ -328,6 +332,14 @@ def _unverified(data: str, partitions: Sequence[FoundPartition]) -> list[str]:
     return [name for name, cause in doubts.items() if cause is DoubtCause.UNKNOWN_CLUSTER]
 
 
+def _queue_settings(data: str, topics: Container[str]) -> list[ConfigRecord]:
+    """A damaged file must not prevent the recovery of the records. The command then says that it found no settings."""
+    with suppress(CorruptionError):
+        found = read_queue_settings(ReadOnlyFilesystem(), data)
+        return [each for each in found if each.resource_type != RESOURCE_TOPIC or each.resource_name in topics]
+    return []
+
+
 def _topic_id(disk: Disk, directory: str) -> bytes | None:
     """Returns the topic id of a directory. None if its creation was interrupted before it had records."""
     path = f"{directory}/{METADATA_FILE}"
@@ -439,6 +451,7 @@ def _new_metadata(
         internal = internal_topic(topic, BrokerConfig.from_properties({}), EMPTY_IMAGE)
         configs = KEEP_EVERYTHING if internal is None else internal.configs
         records += [ConfigRecord(RESOURCE_TOPIC, topic, key, value) for key, value in configs.items()]
+    records += recovered.queue_settings
     records += [ConfigRecord(RESOURCE_TOPIC, topic, "remote.storage.enable", "true") for topic in recovered.tiered]
     records += [*new_owner_records(EMPTY_IMAGE, cluster_id.encode()), *_remote_search_records(partitions)]
     next_producer_id = max(found.producer_id for found in partitions) + 1 + PRODUCER_IDS_SKIPPED

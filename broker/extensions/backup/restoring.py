@@ -12,7 +12,7 @@ from pathlib import Path
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
-from millstream.broker.controller.mirrors import SetTopicState, decide_mirror_change
+from millstream.broker.controller.mirrors import decide_mirror_change, pauses_after_restore
 from millstream.broker.extensions.backup.combining import Source, choose_replicas, combine
 from millstream.broker.extensions.backup.completeness import (
     Completeness,
@@ -30,6 +30,7 @@ from millstream.broker.extensions.backup.reconciling import Moment, Reconciled, 
 from millstream.broker.log import (
     BOOT_ID,
     KEEP_OLD_RECORDS,
+    PAUSE_MIRRORS,
     RESTORED,
     REWIND_GROUPS,
     Disk,
@@ -41,7 +42,6 @@ from millstream.broker.metadata import (
     MetadataDelta,
     MetadataImage,
     MetadataRecord,
-    MirrorState,
     PartitionChangeRecord,
     RemoveMirrorRecord,
     UnregisterBrokerRecord,
@@ -77,6 +77,7 @@ class Checked:
     `deleted`: topics that only some of several backups have, because they were deleted before the newest one.
     `segment_ends`: where the segments of each partition end, by node id and directory.
     `oldest_ms`: the time of each topic's oldest segment. `expiring`: the topics with expired records.
+    `paused_mirrors`: the incoming mirrors, which a restore pauses.
     `left_out`: the kinds of state that are missing, wholly or in part."""
 
     manifest: Manifest
@@ -92,6 +93,7 @@ class Checked:
     segment_ends: dict[tuple[int, str], int] = field(default_factory=dict)
     oldest_ms: dict[str, int] = field(default_factory=dict)
     expiring: Sequence[str] = ()
+    paused_mirrors: Sequence[str] = ()
     left_out: list[str] = field(default_factory=list)
     reconciled: Reconciled = field(default_factory=Reconciled)
 
@@ -126,6 +128,7 @@ def check_backup(
     gaps = checked.completeness = compare(image, nodes)
     now_ms = time.time_ns() // 1_000_000
     checked.expiring = sorted(expiring_topics(image, checked.manifest.node_id, checked.oldest_ms, now_ms))
+    checked.paused_mirrors = sorted({pause.mirror for pause in pauses_after_restore(image)})
     if others:
         topics = {topic_id: topic.name for node in nodes for topic_id, topic in node.image.topics_by_id.items()}
         checked.deleted = sorted(name for topic_id, name in topics.items() if topic_id not in image.topics_by_id)
@@ -284,10 +287,12 @@ def restore_backup(
             outdated = set(checked.chosen) if others else _outdated(checked)
             checked.reconciled = _reconcile(data, parts, moment, outdated)
         image = newest_metadata([each.node for each in checked.sources])
+        marks = [RESTORED, REWIND_GROUPS, *([] if apply_retention else [KEEP_OLD_RECORDS])]
+        marks += [PAUSE_MIRRORS] if checked.paused_mirrors and not as_new_cluster else []
         for part in parts:
             end_lineages(f"{data}{part}", image, read_meta_properties(filesystem, data).cluster_id)
             Path(f"{data}{part}/{KEEP_OLD_RECORDS}").unlink(missing_ok=True)  # the backup may have it
-            for name in (RESTORED, REWIND_GROUPS, *([] if apply_retention else [KEEP_OLD_RECORDS])):
+            for name in marks:
                 write_atomically(filesystem, f"{data}{part}/{name}", b"")
         filesystem.rename(metadata, f"{data}/{METADATA}")
         filesystem.sync_directory(data)
@@ -370,20 +375,12 @@ def with_replicas_on(nodes: list[int], cluster_id: str, image: MetadataImage) ->
 def _end_mirrors(image: MetadataImage) -> list[MetadataRecord]:
     """Returns records that remove outgoing mirrors and pause incoming ones.
 
-    The original cluster may still run, so the restored one must not write to the same targets. Incoming mirrors are
-    paused so that restored topics keep the records that their source has deleted since the backup."""
-    records: list[MetadataRecord] = []
-    for name, mirror in image.mirrors.items():
-        if mirror.settings.get("mirror.direction") == "out":
-            records.append(RemoveMirrorRecord(name))
-            continue
-        for copy in image.mirror_topics.values():
-            if copy.mirror != name:
-                continue
-            states = {copy.state_of(index) for index in range(len(image.topics_by_id[copy.topic_id].partitions))}
-            # A mirrored topic cannot be paused while a partition is in the state LOG_TRUNCATION. Mark such a topic as
-            # FAILED instead, which also stops the copying.
-            state = MirrorState.FAILED if MirrorState.LOG_TRUNCATION in states else MirrorState.PAUSED
-            end = SetTopicState(name, [copy.topic_id], state, "this cluster began with a backup")
-            records += decide_mirror_change(image, BrokerConfig.from_properties({}), end, new_uuid)[0]
+    The original cluster may still run, so the restored one must not write to the same targets."""
+    records: list[MetadataRecord] = [
+        RemoveMirrorRecord(name)
+        for name, each in image.mirrors.items()
+        if each.settings.get("mirror.direction") == "out"
+    ]
+    for pause in pauses_after_restore(image):
+        records += decide_mirror_change(image, BrokerConfig.from_properties({}), pause, new_uuid)[0]
     return records

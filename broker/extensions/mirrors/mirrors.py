@@ -8,13 +8,12 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-import msgspec
-
 from millstream.broker.cluster import ControllerChannel
 from millstream.broker.config import ConfigError
 from millstream.broker.controller.mirrors import Change, Refusals, unknown_mirror
 from millstream.broker.event_loop.slices import Steps, finish
 from millstream.broker.event_loop.tasks import TaskKind, start_task
+from millstream.broker.extensions.mirrors.changes import request_change
 from millstream.broker.extensions.mirrors.incoming.link import Link
 from millstream.broker.extensions.mirrors.incoming.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.incoming.refresh import Refresher, runner_of
@@ -28,15 +27,11 @@ from millstream.broker.metadata import MetadataDelta, MetadataImage, Mirror
 from millstream.broker.partition import Partition
 from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.internal import MirrorChangeRequest, MirrorChangeResponse
 
 if TYPE_CHECKING:
     from millstream.broker.extensions.mirrors.outgoing.outgoing_mirror import Outgoing
 
 logger = logging.getLogger(__name__)
-
-CHANGE_VERSION = 0
-CHANGE_TIMEOUT_MS = 30_000
 
 
 class Mirrors:
@@ -84,18 +79,8 @@ class Mirrors:
         return self.links[name]
 
     async def change(self, change: Change) -> Refusals:
-        """Send a change to the controller, and wait until this node's metadata have it. Returns the refused topics.
-
-        Raises KafkaError."""
-        request = MirrorChangeRequest(change=msgspec.msgpack.encode(change))
-        answer = await self._channel.send(
-            request, MirrorChangeResponse, version=CHANGE_VERSION, timeout_ms=CHANGE_TIMEOUT_MS
-        )
-        if answer.error_code:
-            raise KafkaError(ErrorCode(answer.error_code), answer.error_message or "the controller refused it")
-        await self._wait_applied(answer.metadata_offset)
-        refusals: Refusals = msgspec.msgpack.decode(answer.refusals, type=dict[str, str])
-        return refusals
+        """See `request_change`."""
+        return await request_change(self._channel, self._wait_applied, change)
 
     async def wait_until(self, condition: Callable[[], bool], timeout_s: float) -> None:
         """Returns when the metadata about copied partitions meet the condition, or when the time is up."""

@@ -71,6 +71,9 @@ OLD_PRODUCER_IDS = "old-producer-ids"
 # `restore` and `recover` leave these files for the first start of a broker, see `extensions/after_restore.py`.
 KEEP_OLD_RECORDS = "keep-old-records"
 REWIND_GROUPS = "rewind-groups"
+PAUSE_MIRRORS = "pause-mirrors"
+# That start leaves this file, see `extensions/lifted_retention.py`.
+LIFTED_RETENTION = "lifted-retention"
 
 
 def read_recovery_points(disk: Disk, data_directory: str) -> Table:

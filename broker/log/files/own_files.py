@@ -40,7 +40,7 @@ _IN_DATA_DIRECTORY = re.compile(
         | (logs|empty-producer-state|closed-size|creation-id)-checkpoint | unverified-replicas
         | meta\.properties | first-users | first-cluster-id | first-controllers
         | waits-for-vote | boot-id | may-lack-records | restored | old-producer-ids | object-lineage
-        | keep-old-records | rewind-groups | applied-setup
+        | keep-old-records | lifted-retention | rewind-groups | pause-mirrors | applied-setup | queue-settings
         | \.kafka_cleanshutdown | \.lock | \.backup\.lock | \.claim | \.reserve | \.write-check | \.disk-probe
         )(\.tmp)?""",
     re.VERBOSE,

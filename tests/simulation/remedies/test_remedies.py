@@ -88,6 +88,9 @@ REMEDIES = {
     Kind.GROUPS_NOT_REWOUND: [
         "broker/extensions/backup/test_first_start.py::test_restored_cluster_is_unhealthy_until_it_has_rewound_its_groups"
     ],
+    Kind.RETENTION_TURNED_OFF: [
+        "broker/extensions/backup/test_first_start.py::test_health_names_each_topic_until_it_has_its_retention_again"
+    ],
     Kind.REMOTE_OBJECTS_MISSING: [f"{STORES}::test_health_reports_a_lost_object_until_its_records_are_deleted"],
     Kind.REMOTE_OBJECTS_UNKNOWN: [
         "simulation/storage/test_tiered_storage.py::test_unknown_objects_are_reported_and_stay_and_hold_up_no_deletion"

@@ -156,6 +156,8 @@ def restore(
     if checked.expiring:
         outcome = "deletes them" if apply_retention else "keeps them, with retention.ms=-1 until you set it again"
         say(f"Records of {name_some(checked.expiring)} have expired. The node {outcome}.")
+    for mirror in checked.paused_mirrors:
+        say(f"The node pauses a mirror, which could delete restored records. Later: millstream mirrors resume {mirror}")
     if not check:
         say(STOP_CLIENTS)
         say(f"It was restored to {data}. Start the node with node.id={checked.manifest.node_id}.")
@@ -240,6 +242,7 @@ def _as_object(checked: Checked) -> dict[str, object]:
         "missing": checked.missing,
         "deleted": checked.deleted,
         "expired": checked.expiring,
+        "paused_mirrors": checked.paused_mirrors,
         "left_out": checked.left_out,
         "reconciled": asdict(checked.reconciled),
     } | _gaps(checked.completeness)
@@ -270,7 +273,7 @@ def recover(
     """Begin a new cluster with the partitions in a data directory whose metadata is lost.
 
     Use it only if no other node has the metadata, and no backup of `metadata` has all your topics. The records, and
-    the offsets of groups, are kept. Settings of topics and groups, permissions, quotas and users are lost. Topics keep
+    the offsets and settings of groups, are kept. Settings of topics, ACLs, quotas and users are lost. Topics keep
     their records without limit until you set their retention again. Records in an object store return when the node
     runs with that store.
 
@@ -315,10 +318,11 @@ def recover(
         )
     if not check:
         say(STOP_CLIENTS)
-        say(
-            "Set the settings of groups again before workers start. Otherwise delayed jobs run at once, and rejected "
-            "jobs get no dead letters."
-        )
+        if not recovered.queue_settings:
+            say(
+                "No settings of groups were found. If you had some, set them again before workers start. Otherwise "
+                "delayed jobs run at once, and rejected jobs get no dead letters."
+            )
         if recovered.tiered:
             say(
                 "When the uploaded records are back, and before clients start, correct the groups of tiered topics: "

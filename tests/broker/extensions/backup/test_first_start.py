@@ -13,7 +13,7 @@ from millstream.broker.client.share_groups import set_start_offsets, share_offse
 from millstream.broker.client.topics import create_topic
 from millstream.broker.extensions.backup import create_backup, recover_partitions, restore_backup
 from millstream.broker.log import REWIND_GROUPS
-from millstream.broker.metadata import RESOURCE_TOPIC, ConfigRecord
+from millstream.broker.metadata import RESOURCE_GROUP, RESOURCE_TOPIC, ConfigRecord
 from millstream.broker.metadata_log import append_as_only_voter
 from millstream.protocol.messages import committed_offsets as messages
 from millstream.wal import OsFilesystem
@@ -92,6 +92,54 @@ def test_retention_that_the_operator_sets_again_applies_after_a_restart(backup, 
 
     with ThreadNode(tmp_path, OFTEN) as node:
         wait_until(lambda: node.start_offset("aged") == 3)
+
+
+def test_health_names_each_topic_until_it_has_its_retention_again(backup, tmp_path, message):
+    restore_backup(str(backup), str(tmp_path / "data"))
+    with ThreadNode(tmp_path):
+        pass
+
+    with ThreadNode(tmp_path) as node:
+        said = message("cluster", "health", "-b", node.bootstrap)
+        assert "aged-0 (--delete retention.ms), large-0 (--set retention.bytes=100), short-0 (--set" in said
+        message("configs", "alter", "topic", "short", "--set", "retention.ms=9999999999", "-b", node.bootstrap)
+        message("topics", "delete", "large", "--yes", "-b", node.bootstrap)
+        assert "(1 partition): aged-0" in message("cluster", "health", "-b", node.bootstrap)
+        assert warning_kinds(node.bootstrap) == {"retention_turned_off"}
+
+        (node.data / "lifted-retention").unlink()
+
+        assert not warning_kinds(node.bootstrap)
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_recovered_queue_keeps_its_present_settings(tmp_path, message, is_damaged):
+    kept = {"share.delivery.delay.enable": "true", "errors.deadletterqueue.topic.name": "failed"}
+    with ThreadNode(tmp_path) as node:
+        node.create("jobs", "a")
+        node.create("failed", configs={"errors.deadletterqueue.group.enable": "true", "retention.ms": "5"})
+        for *resource, change in (
+            ("broker", "--set=errors.deadletterqueue.topic.name.prefix=fail"),
+            *(("group", "workers", f"--set={name}={value}") for name, value in kept.items()),
+            ("group", "workers", "--set=share.delivery.pause=true"),
+            ("group", "workers", "--delete=share.delivery.pause"),
+        ):
+            message("configs", "alter", *resource, change, "-b", node.bootstrap)
+    shutil.rmtree(node.data / "metadata")
+    if is_damaged:
+        (node.data / "queue-settings").write_bytes(b"damaged")
+
+    said = message("recover", "--data", node.data)
+
+    with node:
+        image = node.services.metadata.image
+        assert node.read("jobs") == "a"
+        assert image.resource_configs(RESOURCE_GROUP, "workers") == ({} if is_damaged else kept)
+        assert ("delayed jobs run at once" in said) == is_damaged
+        if not is_damaged:
+            assert image.topic_configs("failed")["errors.deadletterqueue.group.enable"] == "true"
+            assert image.topic_configs("failed")["retention.ms"] == "-1"
+            assert node.services.config.errors_deadletterqueue_topic_name_prefix == "fail"
 
 
 def test_restore_can_leave_the_retention_as_it_was(backup, tmp_path, message):

@@ -142,15 +142,21 @@ def test_late_record_that_retention_deletes_is_appended_only_on_request(there, m
     assert mirror.send(ChangeTopics(NAME, "copy-late", accept_loss=True)).appended == 1 - appended
 
 
-@pytest.mark.parametrize("deleted", [0, 2])
-def test_resuming_deletes_restored_records_only_on_request(there, tmp_path, topic, deleted):
+@pytest.mark.parametrize(
+    ("deleted", "as_new_cluster", "was_paused"),
+    [(0, False, False), (2, True, False), (2, False, False), (2, False, True)],
+)
+def test_resuming_deletes_restored_records_only_on_request(there, tmp_path, topic, deleted, as_new_cluster, was_paused):
     with ThreadNode(tmp_path) as node, TopicMirror(there, node, topic) as mirror:
         there.create(topic, "abc")
         mirror.follow()
+        if was_paused:
+            mirror.pause(topic)
         back_up(node)
-        restore(node, as_new_cluster=True)
+        node.stop()
         there.write(topic, "d")
         there.delete_before(topic, deleted)
+        restore(node, as_new_cluster=as_new_cluster)
 
         if deleted:
             with pytest.raises(ClientError, match=r"loses the offsets 0 to 1.*--accept-loss"):
@@ -159,6 +165,10 @@ def test_resuming_deletes_restored_records_only_on_request(there, tmp_path, topi
         mirror.send(ChangeTopics(NAME, "resume", accept_loss=bool(deleted)))
 
         wait_until(lambda: node.read(topic) == "abcd"[deleted:])
+        node.stop()
+        there.write(topic, "e")
+        node.start()
+        wait_until(lambda: node.read(topic) == "abcde"[deleted:])
 
 
 def test_copy_deletes_like_its_source_and_reports_records_that_it_never_got(there, here, mirror, topic):
