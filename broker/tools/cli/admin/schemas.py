@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from contextlib import suppress
+from difflib import ndiff
 from typing import Annotated
 from urllib.parse import quote
 
@@ -47,7 +48,9 @@ app = typer.Typer(
 )
 
 Subject = Annotated[str, typer.Argument(help="Name of the subject, such as orders-value.")]
-AllowNew = Annotated[bool, typer.Option("--allow-new", help="Accept a subject that has no schema yet.")]
+AllowNew = Annotated[
+    bool, typer.Option("--allow-new", help="Accept a new subject although another has nearly its name.")
+]
 
 
 def _schema_options(
@@ -301,12 +304,23 @@ def _registry(client: Client, url: str | None) -> RegistryClient:
 
 
 def _versions(registry: RegistryClient, subject: str, *, allow_new: bool) -> list[int]:
-    """A registry accepts checks and settings for any name, so a mistyped subject would go unnoticed."""
+    """A new subject has none. Raises ClientError for a slip in the name of another one, which would go unchecked."""
     versions: list[int] = registry.get(f"/subjects/{_quoted(subject)}/versions") or []
     if not versions and not allow_new:
-        end = "" if (reason := str(_not_found(registry, subject))).endswith("?") else "."
-        raise ClientError(f"{reason}{end} If it is new, add --allow-new")
+        subjects: list[str] = registry.get("/subjects") or []
+        contexts = [each[: each.rindex(":") + 1] for each in subjects if each.startswith(":.")]
+        if meant := next((each for each in (*subjects, *contexts) if _is_slip(subject, each)), None):
+            raise ClientError(f"there is no subject {subject}. Did you mean {meant}? If it is new, add --allow-new")
     return versions
+
+
+def _is_slip(typed: str, name: str) -> bool:
+    """Whether `typed` is `name` without its suffix, in other capitals, or with one letter missing, added or moved."""
+    typed, name = typed.lower(), name.lower()
+    changed = [each[2] for each in ndiff(typed, name) if each[0] in "+-"] if abs(len(typed) - len(name)) < 2 else None
+    if changed is None:
+        return name in (f"{typed}-key", f"{typed}-value")
+    return len(changed) <= 2 and len(set(changed)) <= 1 and not any(map(str.isdigit, changed))
 
 
 def _sentences(registry: RegistryClient, subject: str, request: SchemaRequest, conflict: Conflict) -> list[str]:

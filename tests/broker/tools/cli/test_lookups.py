@@ -321,7 +321,10 @@ def test_mistyped_subject_is_neither_checked_nor_altered(schemas, registry):
     schemas("create invoices-value order.avsc", avro(ID))
     schemas("create :.staging:invoices-key order.avsc")
 
-    for line in ("check invoice-value --json order.avsc", "alter invoice-value --compatibility full"):
+    checks = [
+        f"check {name} --json order.avsc" for name in ("invoice-value", "invocies-value", "Invoices-value", "invoices")
+    ]
+    for line in (*checks, "alter invoice-value --compatibility full"):
         said = schemas(line, code=1)
         assert (said.out, "Did you mean invoices-value? If it is new, add --allow-new" in said.err) == ("", True)
     schemas("alter :.stagin: --mode readonly", code=1)
@@ -329,6 +332,14 @@ def test_mistyped_subject_is_neither_checked_nor_altered(schemas, registry):
 
     schemas("alter invoice-value --compatibility full --allow-new")
     schemas("alter :.staging: --compatibility full")
+
+
+def test_first_schema_of_a_subject_is_checked_and_gets_its_level(schemas):
+    schemas("create bills-eu-value order.avsc", avro(ID))
+
+    for name in ("payments-value", "bills-eu-key", "bills-us-value", "bills-eu2-value"):
+        assert "compared with nothing" in schemas(f"check {name} order.avsc").err
+        schemas(f"alter {name} --compatibility full")
 
 
 def test_schema_in_a_wrapper_is_checked_and_created(schemas):
