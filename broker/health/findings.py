@@ -77,6 +77,8 @@ class Kind(StrEnum):
     OUTSIDE_SERVICE_FAILS = "outside_service_fails"
     STORE_VARIABLE_CONFLICTS = "store_variable_conflicts"
     MIRROR_FAILED = "mirror_failed"
+    MIRROR_BACKLOG = "mirror_backlog"
+    MIRROR_LOST_RECORDS = "mirror_lost_records"
     REMOTE_UPLOADS_FAIL = "remote_uploads_fail"
     REMOTE_READS_FAIL = "remote_reads_fail"
     REMOTE_LISTINGS_FAIL = "remote_listings_fail"

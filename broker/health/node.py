@@ -84,7 +84,7 @@ class NodeHealth:
         self._logged: frozenset[Finding] = frozenset()
 
     async def findings(self) -> list[Finding]:
-        disk = await self._disk_state()
+        disk = await self.disk_state()
         return [
             *self._of_disk(disk),
             *self._of_disk_speed(disk),
@@ -101,12 +101,12 @@ class NodeHealth:
 
     async def why_no_writes(self) -> str:
         """Why this node refuses the writes of clients. Empty if it accepts them."""
-        found = self._of_disk(await self._disk_state())
+        found = self._of_disk(await self.disk_state())
         return " ".join(finding.text for finding in found if finding.kind in REFUSES_WRITES)
 
     async def why_no_reads(self) -> str:
         """Why this node cannot read stored records. Empty if it can, also from a full disk."""
-        found = self._of_disk(await self._disk_state())
+        found = self._of_disk(await self.disk_state())
         return " ".join(finding.text for finding in found if finding.kind is Kind.DISK_HANGS)
 
     async def log_changes(self) -> None:
@@ -118,7 +118,7 @@ class NodeHealth:
             logger.warning("no longer: %s", finding.sentence)
         self._logged = found
 
-    async def _disk_state(self) -> DiskState:
+    async def disk_state(self) -> DiskState:
         return DiskState(hangs=True) if self._state.status.disk.hangs else await self._disk.state()
 
     def _of_disk(self, disk: DiskState) -> Iterator[Finding]:

@@ -60,6 +60,10 @@ class MetadataDelta:
         # The new quotas of each entity whose quotas this delta changes.
         self._client_quotas: dict[QuotaEntity, dict[str, float]] = {}
 
+    @property
+    def has_changed_sent_offsets(self) -> bool:
+        return self._mirrors.has_changed_sent_offsets
+
     def replay(self, record: MetadataRecord) -> None:
         _REPLAY[type(record)](self, record)
 
@@ -90,6 +94,7 @@ class MetadataDelta:
             remote_logs=self._complete_remote_logs(),
             mirrors=self._mirrors.mirrors,
             mirror_topics=self._mirrors.topics,
+            sent_offsets=self._mirrors.sent_offsets(),
             metadata_offset=max(metadata_offset, base.metadata_offset),
         )
 
@@ -310,5 +315,6 @@ _REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
     kinds.RemoveMirrorRecord: lambda delta, record: delta._mirrors.remove_mirror(record),
     kinds.MirrorTopicRecord: lambda delta, record: delta._mirrors.set_topic(record),
     kinds.MirrorPartitionRecord: lambda delta, record: delta._mirrors.set_partition(record),
+    kinds.SentOffsetsRecord: lambda delta, record: delta._mirrors.set_sent_offsets(record),
     kinds.LeaderEpochRecord: lambda delta, record: delta._topics.raise_leader_epoch(record),
 }

@@ -13,7 +13,7 @@ from types import MappingProxyType
 
 import msgspec
 
-from millstream.broker.metadata.mirrors import Mirror, MirrorTopic
+from millstream.broker.metadata.mirrors import Mirror, MirrorTopic, SentPartitions
 from millstream.broker.metadata.records import RESOURCE_BROKER, RESOURCE_TOPIC
 from millstream.broker.metadata.remote_logs import RemoteLog
 from millstream.broker.security import Acl, DelegationToken, Quotas, ScramCredential
@@ -128,6 +128,8 @@ class MetadataImage:
     mirrors: Mapping[str, Mirror] = field(default_factory=dict)
     # Mirrored topics, by their topic id in this cluster.
     mirror_topics: Mapping[bytes, MirrorTopic] = field(default_factory=dict)
+    # How far each outgoing mirror has sent, by its name. The mirror removes the entries of deleted topics.
+    sent_offsets: Mapping[str, SentPartitions] = field(default_factory=dict)
     # Offset of the last applied entry of the metadata log. The first entry has offset 1.
     metadata_offset: int = 0
 

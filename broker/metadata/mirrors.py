@@ -108,6 +108,39 @@ class Mirror(msgspec.Struct, frozen=True):
     def __repr__(self) -> str:
         return f"Mirror(name={self.name!r}, source_cluster_id={self.source_cluster_id!r})"
 
+    @property
+    def is_outgoing(self) -> bool:
+        return self.settings.get("mirror.direction") == "out"
+
+
+class SentProgress(msgspec.Struct, frozen=True, array_like=True):
+    """How far an outgoing mirror has sent a partition. All offsets are those of this cluster."""
+
+    # Each record before `offset` is committed at the target, or was aborted, skipped or lost.
+    offset: int
+    # The leader epoch of the batch before `offset`. -1 if it is not known.
+    leader_epoch: int = -1
+    # The offset after the last record that the target has. It shows later whether the target is still the same.
+    copied_end_offset: int = 0
+    # How many offsets before `offset` were deleted before they were sent.
+    lost_records: int = 0
+    # Since when the target has lacked records. None if it has all.
+    behind_since_ms: int | None = None
+
+
+class SentOffsets(msgspec.Struct, frozen=True, array_like=True):
+    """What the metadata keep of a partition that an outgoing mirror sends: its progress, and an operator's choices."""
+
+    progress: SentProgress
+    # How many of the lost records an operator has accepted.
+    accepted_records: int = 0
+    # Records before this offset are skipped if the target refuses them.
+    skipped_end_offset: int = 0
+
+
+# By topic id and partition.
+SentPartitions = Mapping[tuple[bytes, int], SentOffsets]
+
 
 class MirrorPartition(msgspec.Struct, frozen=True, omit_defaults=True):
     """The mirroring state of one partition, in addition to the state that its whole topic has."""

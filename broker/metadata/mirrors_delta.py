@@ -7,12 +7,13 @@ from collections.abc import Mapping
 import msgspec
 
 from millstream.broker.metadata.image import MetadataImage
-from millstream.broker.metadata.mirrors import NO_PARTITIONS, Mirror, MirrorTopic
+from millstream.broker.metadata.mirrors import NO_PARTITIONS, Mirror, MirrorTopic, SentOffsets, SentPartitions
 from millstream.broker.metadata.records import (
     MirrorPartitionRecord,
     MirrorRecord,
     MirrorTopicRecord,
     RemoveMirrorRecord,
+    SentOffsetsRecord,
 )
 
 
@@ -28,6 +29,18 @@ class MirrorsDelta:
         self.changed_topics: set[bytes] = set()
         # The (topic id, partition) of each mirrored partition whose own `MirrorPartition` entry has changed.
         self.changed_partitions: set[tuple[bytes, int]] = set()
+        # All sent offsets of each mirror for which this delta changes any.
+        self._sent: dict[str, dict[tuple[bytes, int], SentOffsets]] = {}
+
+    @property
+    def has_changed_sent_offsets(self) -> bool:
+        return bool(self._sent)
+
+    def sent_offsets(self) -> Mapping[str, SentPartitions]:
+        """The sent offsets after the records so far."""
+        if not self._sent:
+            return self._base.sent_offsets
+        return {name: found for name, found in {**self._base.sent_offsets, **self._sent}.items() if found}
 
     @property
     def topics(self) -> Mapping[bytes, MirrorTopic]:
@@ -49,6 +62,7 @@ class MirrorsDelta:
         assert record.name in self.mirrors, "only a mirror that exists can be removed"
         self.mirrors = {name: mirror for name, mirror in self.mirrors.items() if name != record.name}
         self.changed.add(record.name)
+        self._sent[record.name] = {}
         mirrored_topics = self._changing_topics()
         for topic_id in [topic_id for topic_id, topic in mirrored_topics.items() if topic.mirror == record.name]:
             del mirrored_topics[topic_id]
@@ -75,6 +89,15 @@ class MirrorsDelta:
         partitions = {**topic.partitions, record.partition: record.status}
         mirrored_topics[record.topic_id] = msgspec.structs.replace(topic, partitions=partitions)
         self.changed_partitions.add((record.topic_id, record.partition))
+
+    def set_sent_offsets(self, record: SentOffsetsRecord) -> None:
+        assert record.mirror in self.mirrors, "sent offsets belong to a mirror"
+        if record.mirror not in self._sent:
+            self._sent[record.mirror] = dict(self._base.sent_offsets.get(record.mirror, {}))
+        if record.offsets is None:
+            self._sent[record.mirror].pop((record.topic_id, record.partition), None)
+        else:
+            self._sent[record.mirror][record.topic_id, record.partition] = record.offsets
 
     def topic_removed(self, topic_id: bytes, name: str) -> None:
         """Forget a deleted topic. If it was mirrored, its mirror remembers the deletion."""

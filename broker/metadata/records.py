@@ -16,13 +16,15 @@ from collections.abc import Sequence
 
 import msgspec
 
-from millstream.broker.metadata.mirrors import MirrorPartition
+from millstream.broker.metadata.mirrors import MirrorPartition, SentOffsets
 from millstream.broker.metadata.remote_logs import RemoteSegment, RemoteState
 from millstream.broker.security import Acl, QuotaEntity
 from millstream.protocol.config_numbers import ResourceType
 
 # Each format contains the lower ones, which lack some kinds of records and some fields.
-FORMAT_VERSION = 8
+FORMAT_VERSION = 9
+# The format of entries without the records of `_NEWEST_KINDS`. The previous release reads it.
+BASE_FORMAT_VERSION = 8
 
 # Resource types with configs in the metadata. Plain numbers, as in the records.
 RESOURCE_TOPIC = ResourceType.TOPIC.value
@@ -291,6 +293,15 @@ class MirrorPartitionRecord(_Record, frozen=True, tag="mirror_partition"):
     status: MirrorPartition
 
 
+class SentOffsetsRecord(_Record, frozen=True, tag="sent_offsets"):
+    """How far an outgoing mirror has sent a partition. None: the mirror does not send it any more. From level 36 on."""
+
+    mirror: str
+    topic_id: bytes
+    partition: int
+    offsets: SentOffsets | None
+
+
 class LeaderEpochRecord(_Record, frozen=True, tag="leader_epoch"):
     """Raises the leader epoch of a partition to `leader_epoch`, skipping the epochs in between. The leader stays.
 
@@ -331,8 +342,11 @@ MetadataRecord = (
     | RemoveMirrorRecord
     | MirrorTopicRecord
     | MirrorPartitionRecord
+    | SentOffsetsRecord
     | LeaderEpochRecord
 )
+# The kinds of records that only FORMAT_VERSION has.
+_NEWEST_KINDS = frozenset({SentOffsetsRecord})
 
 
 class _Envelope(msgspec.Struct, frozen=True, array_like=True):
@@ -349,7 +363,8 @@ _records_decoder = msgspec.msgpack.Decoder(list[MetadataRecord])
 
 def encode_records(records: Sequence[MetadataRecord]) -> bytes:
     """The payload of one log entry."""
-    return _encoder.encode((FORMAT_VERSION, records))
+    version = BASE_FORMAT_VERSION if _NEWEST_KINDS.isdisjoint(map(type, records)) else FORMAT_VERSION
+    return _encoder.encode((version, records))
 
 
 def decode_records(payload: bytes | bytearray | memoryview) -> list[MetadataRecord]:

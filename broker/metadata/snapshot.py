@@ -64,6 +64,9 @@ def image_records(image: MetadataImage) -> Iterator[MetadataRecord]:
         )
         for index, status in mirrored.partitions.items():
             yield kinds.MirrorPartitionRecord(mirrored.topic_id, index, status)
+    for name, partitions in image.sent_offsets.items():
+        for (topic_id, index), offsets in partitions.items():
+            yield kinds.SentOffsetsRecord(name, topic_id, index, offsets)
 
 
 def _remote_log_records(topic_id: bytes, partition: int, log: RemoteLog) -> Iterator[MetadataRecord]:

@@ -154,6 +154,12 @@ class CompactionTurns:
         self._backlogs.forget_waits()
         return False
 
+    def _have_copies_caught_up(self, log: PartitionLog) -> bool:
+        """Whether tombstones may expire. A follower or a mirror's target that misses one keeps a deleted key."""
+        unsent_offset = self._partitions.unsent_offset(log)
+        is_sent = unsent_offset is None or unsent_offset >= log.active.base_offset
+        return is_sent and self._partitions.is_fully_replicated(log)
+
     async def compact(self, work: Cleanable, in_pauses: Callable[[], Awaitable[None]] | None = None) -> bool:
         """Compact one log once. Returns False if that has failed, or if the log has changed meanwhile."""
         log, clock = work.log, self._clock
@@ -164,7 +170,7 @@ class CompactionTurns:
                 work,
                 clock.now_ms(),
                 expiry_ms=clock.expiry_ms(),
-                is_replicated=self._partitions.is_fully_replicated(log),
+                is_replicated=self._have_copies_caught_up(log),
                 dated=clock.dated_by_node,
             )
             await self._write(compaction, in_pauses)

@@ -374,7 +374,8 @@ class Housekeeping:
             if is_early:
                 aged_end_offset = await awaited(log.without_blocking(partial(self._schedule.aged_end_offset, log)))
             while True:
-                unconfirmed = await awaited(log.without_blocking(partial(read, aged_end_offset)))
+                end_offset = min(aged_end_offset, self._held_offset(partition))
+                unconfirmed = await awaited(log.without_blocking(partial(read, end_offset)))
                 await awaited(log.load_producers())  # every change of a log needs them
                 has_deleted |= self._delete_expired(partition, aged_end_offset)
                 if unconfirmed is None or partition.leading is None or not await check_segment(log, unconfirmed):
@@ -383,6 +384,11 @@ class Housekeeping:
         except StorageError as error:
             _retention_failed(partition, error)
             return False
+
+    def _held_offset(self, partition: Partition) -> int:
+        """From this offset on, local records wait for an outgoing mirror. It can also read them from tiered storage."""
+        unsent_offset = partition.unsent_offset if self._remote_end_offset(partition) is None else None
+        return LONG_MAX if unsent_offset is None else unsent_offset
 
     def _delete_expired(self, partition: Partition, aged_end_offset: int) -> bool:
         log = partition.log
@@ -404,7 +410,7 @@ class Housekeeping:
             self._remote_end_offset(partition),
             is_leader=partition.leading is not None,
             dated=self._clock.dated,
-            aged_end_offset=aged_end_offset,
+            aged_end_offset=min(aged_end_offset, self._held_offset(partition)),
         )
         if deleted:
             partition.readers.offsets_moved()  # followers wait for the new log start offset

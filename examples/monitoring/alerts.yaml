@@ -83,6 +83,11 @@ groups:
         annotations:
           summary: "The copy of {{ $labels.topic }} is {{ $value | humanizeDuration }} behind its source"
           description: "`millstream mirrors status {{ $labels.mirror }}` has the last error, and the next attempt."
+      - alert: KafkaMirrorRecordsAtRisk
+        expr: max by (namespace, job, node, problem, advice) (millstream_problems{kind=~"mirror_.*"})
+        for: 1m
+        labels: {severity: warning}
+        annotations: *finding
       - alert: KafkaSlowDisk
         # The quantile is that of the latest commits, so it counts only while there are new ones.
         expr: |
@@ -118,7 +123,7 @@ groups:
         # Everything without a rule of its own, also what later versions find.
         expr: |
           max by (namespace, job, node, problem, advice)
-            (millstream_problems{kind!~"partitions_.*|no_spare_controller|disk_(.*full|hangs)|storage_failed|certificate_.*|remote_.*_fail"})
+            (millstream_problems{kind!~"partitions_.*|no_spare_controller|disk_(.*full|hangs)|storage_failed|certificate_.*|mirror_.*|remote_.*_fail"})
         for: 10m
         labels: {severity: warning}
         annotations: *finding

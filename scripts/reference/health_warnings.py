@@ -192,6 +192,14 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "A mirror has stopped copying some partitions.",
         "[`millstream mirrors status`](mirrors.md#states) says why, and what to do.",
     ),
+    Kind.MIRROR_BACKLOG: (
+        "The records that an outgoing mirror has not sent take more of a disk than is free, and do not shrink.",
+        "Let the mirror catch up, or [limit the backlog](mirrors.md#unsent-records).",
+    ),
+    Kind.MIRROR_LOST_RECORDS: (
+        "Records were deleted before an outgoing mirror had sent them.",
+        "Raise `retention.bytes`. `millstream mirrors accept-loss` ends the warning.",
+    ),
     Kind.GROUPS_NOT_REWOUND: (
         "A restored node has not yet checked whether groups are beyond the end of its partitions.",
         "Keep the producers stopped, and start all nodes. If it lasts, the node's log says why.",

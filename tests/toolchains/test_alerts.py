@@ -40,6 +40,7 @@ HISTORIES = {
     "remote reads fail": ({'millstream_problems{kind="remote_reads_fail"}': "1x60"}, ["KafkaObjectStoreFails"]),
     "group lags on an older node": ({"kafka_consumergroup_group_max_lag_seconds": "900x60"}, ["KafkaConsumerLag"]),
     "mirror stops": ({f"kafka_mirror_behind_seconds{OLD}": "0+60x60"}, ["KafkaMirrorBehind"]),
+    "mirror loses records": ({'millstream_problems{kind="mirror_lost_records"}': "1x60"}, ["KafkaMirrorRecordsAtRisk"]),
 }
 
 

@@ -6,6 +6,7 @@ import msgspec
 
 from millstream.broker.metadata import (
     MirrorPartition,
+    SentProgress,
 )
 
 
@@ -77,6 +78,27 @@ class ResumeFailed(msgspec.Struct, tag="resume", frozen=True):
     partitions: list[int]
 
 
-Change = SetMirror | RemoveMirror | AddMirroredTopics | SetTopicState | PartitionReport | ResumeFailed
+class SentChange(msgspec.Struct, frozen=True, array_like=True):
+    """New values for the fields of a partition's `SentOffsets`. None keeps a field as it is."""
+
+    topic_id: bytes
+    partition: int
+    progress: SentProgress | None = None
+    accepted_records: int | None = None
+    skipped_end_offset: int | None = None
+
+
+class SetSentOffsets(msgspec.Struct, tag="sent", frozen=True):
+    """Store how far an outgoing mirror has sent. `removed` has the partitions that it does not send any more.
+
+    `settings_checksum` identifies the mirror, because one with the same name may have another target by now."""
+
+    mirror: str
+    settings_checksum: int
+    changes: list[SentChange]
+    removed: list[tuple[bytes, int]] = []
+
+
+Change = SetMirror | RemoveMirror | AddMirroredTopics | SetTopicState | PartitionReport | ResumeFailed | SetSentOffsets
 # Topics or partitions that were refused, with the reason.
 Refusals = dict[str, str]

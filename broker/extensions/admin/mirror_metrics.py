@@ -1,4 +1,4 @@
-"""Metrics of mirrors: how far the mirrored topics that this node leads are behind.
+"""Metrics of mirrors: how far the copies that this node leads, and the outgoing mirrors that it runs, are behind.
 
 Imported only if there are mirrors."""
 
@@ -24,7 +24,7 @@ def mirror_families(mirrors: list[MirrorStatus]) -> Iterator[str]:
     yield from family(
         "kafka_mirror_lag_records",
         "Offsets that the source has and the copy lacks.",
-        [(of_topic, sum(partition.lag or 0 for partition in topic.partitions)) for of_topic, topic in topics],
+        [(of_topic, lag) for of_topic, topic in topics if (lag := _lag(topic)) is not None],
     )
     yield from family(
         "kafka_mirror_behind_seconds",
@@ -33,9 +33,25 @@ def mirror_families(mirrors: list[MirrorStatus]) -> Iterator[str]:
     )
     yield from family(
         "kafka_mirror_bytes_total",
-        "Bytes that this node has copied from the source since it leads the partitions.",
+        "Bytes that this node has copied since it leads the partitions, or runs the outgoing mirror.",
         [(of_topic, sum(partition.bytes_copied for partition in topic.partitions)) for of_topic, topic in topics],
     )
+    yield from family(
+        "kafka_mirror_lost_records",
+        "Offsets that were deleted here before an outgoing mirror had sent them.",
+        [
+            (labels(mirror=mirror.name, topic=topic.name), sum(each.lost_records for each in topic.partitions))
+            for mirror in mirrors
+            if mirror.sent is not None
+            for topic in mirror.topics
+        ],
+    )
+
+
+def _lag(topic: TopicStatus) -> int | None:
+    """None if the lag of no partition is known."""
+    lags = [each.lag for each in topic.partitions if each.lag is not None]
+    return sum(lags) if lags else None
 
 
 def _behind_s(topic: TopicStatus) -> float | None:

@@ -182,8 +182,16 @@ def _labels(finding: Finding) -> str:
         severity=finding.severity,
         node="" if finding.node_id < 0 else finding.node_id,
         problem=finding.problem,
-        advice=finding.advice,
+        advice=_complete_advice(finding),
     )
+
+
+def _complete_advice(finding: Finding) -> str:
+    """The advice with its command. A command that names one of the topics could change while the problem lasts."""
+    topics = {name.rpartition("-")[0] for name in finding.partitions}
+    if topics.intersection(finding.command.split()):
+        return f"{finding.advice} `millstream cluster health` prints the command."
+    return f"{finding.advice} {finding.command}".strip()
 
 
 def process_families(data_directory: str) -> Iterator[str]:

@@ -10,6 +10,7 @@ Read `mirrors.py` first, then `incoming/link.py` and `incoming/mirrored_partitio
 | part | contents |
 |---|---|
 | `mirrors.py`, `settings.py` | the mirrors of a node, and their settings |
+| `asking.py` | questions to the other nodes of this cluster |
 | `source.py`, `transfer_sizes.py` | requests to the other cluster, and how much is transferred at once |
 | `incoming/` | copies records to this cluster, and looks for new topics |
 | `outgoing/` | the other direction |

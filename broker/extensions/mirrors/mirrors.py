@@ -18,6 +18,7 @@ from millstream.broker.extensions.mirrors.incoming.link import Link
 from millstream.broker.extensions.mirrors.incoming.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.incoming.refresh import Refresher, runner_of
 from millstream.broker.extensions.mirrors.incoming.rewinder import Rewinder
+from millstream.broker.extensions.mirrors.outgoing.holds import Holds
 from millstream.broker.extensions.mirrors.settings import MirrorSettings, parse_settings, require_named_token
 from millstream.broker.extensions.mirrors.transfer_sizes import MirrorMemory
 from millstream.broker.handler_support import Services
@@ -59,6 +60,7 @@ class Mirrors:
         self._stopping: set[asyncio.Task[None]] = set()
         self._is_stopped = False
         self._partitions_changed = asyncio.Event()
+        self._holds = Holds(services, lambda name: self.senders[name].sent_ends() if name in self.senders else None)
         services.partitions.on_leadership(self._leadership_changed)
         services.metadata.subscribe(self._metadata_updated)
         for name in services.metadata.image.mirrors:
@@ -91,21 +93,29 @@ class Mirrors:
                     await self._partitions_changed.wait()
 
     def findings(self) -> Iterator[Finding]:
-        """The mirrors that cannot copy. Their status has the error, which can name topics."""
-        stalled = [(name, "from its source", link.settings) for name, link in self.links.items() if link.is_stalled()]
-        stalled += [(name, "to its target", self.outgoing[name]) for name, each in self.senders.items() if each.problem]
-        for name, direction, settings in stalled:
-            yield service_finding(
-                self.services.node_id,
-                f"cannot copy the records of mirror {name} {direction} at {','.join(settings.bootstrap_servers)}",
-                "Check that the other cluster answers. This shows the error:",
-                f"millstream mirrors status {name}",
-            )
+        """The mirrors that cannot copy, or have lost records. Their status has the error, which can name topics."""
+        node_id, mirrors = self.services.node_id, self.services.metadata.image.mirrors
+        stalled = [(name, "from its source") for name, link in self.links.items() if link.is_stalled()]
+        stalled += [(name, "to its target") for name, each in self.senders.items() if each.is_stalled]
+        stalled += [(name, "to its target") for name in self.problems if name in mirrors and mirrors[name].is_outgoing]
+        for name, direction in stalled:
+            if name in mirrors:
+                servers = mirrors[name].settings["bootstrap.servers"]
+                yield service_finding(
+                    node_id,
+                    f"cannot copy the records of mirror {name} {direction} at {servers}",
+                    "Check that the other cluster answers. This shows the error:",
+                    f"millstream mirrors status {name}",
+                )
+        for sender in self.senders.values():
+            yield from sender.findings()
+        yield from self._holds.findings()
 
     async def stop(self) -> None:
         self._is_stopped = True
         for name in {*self.links, *self.senders}:
             self._close(name)
+        await self._holds.stop()
         await asyncio.gather(*self._stopping, return_exceptions=True)
 
     # --- links ------------------------------------------------------------------------------------------------------
@@ -114,6 +124,8 @@ class Mirrors:
         """Start a mirror with its present settings."""
         services = self.services
         mirror = services.metadata.image.mirrors[name]
+        if mirror.is_outgoing:
+            self._holds.begin()
         try:
             settings = parse_settings(mirror.settings)
             require_named_token(settings, services.config)
@@ -166,6 +178,8 @@ class Mirrors:
 
     def _metadata_updated(self, delta: MetadataDelta, image: MetadataImage) -> Steps[None]:
         topics, partitions = delta.changed_mirror_topics, delta.changed_mirror_partitions
+        if delta.has_changed_sent_offsets:
+            self._partitions_changed.set()
         if self._is_stopped or not (delta.changed_mirrors or topics or partitions or delta.changed_broker_ids):
             return
         yield  # let the partitions become leaders or followers first
@@ -218,6 +232,6 @@ class Mirrors:
             if runs_here and name not in self.senders:
                 from millstream.broker.extensions.mirrors.outgoing.outgoing_mirror import Outgoing
 
-                self.senders[name] = Outgoing(image.mirrors[name], settings, self.services, self._memory)
+                self.senders[name] = Outgoing(image.mirrors[name], settings, self.services, self._memory, self.change)
             elif not runs_here and name in self.senders:
                 self._stop(self.senders.pop(name))

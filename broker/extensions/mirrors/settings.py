@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -38,6 +38,8 @@ from millstream.protocol.records import Compression
 
 CLIENT_ID = "millstream-mirror"
 STALLED_AFTER_ERROR_S = 5.0
+# How many compiled topic patterns are kept.
+MATCHERS_MAX = 64
 HIDDEN = "(hidden)"
 NO_REGISTRY = "this cluster has no schema registry. Set schema.registry.enable=true on each broker"
 PREFIX = "mirror.topic.prefix"
@@ -173,11 +175,7 @@ class MirrorSettings:
     @cached_property
     def includes_topic(self) -> Callable[[str], bool]:
         """A function that tests by name whether a topic is copied. Raises KafkaError INVALID_REGULAR_EXPRESSION."""
-        # If schemas are copied, the registry's topic is excluded, because the receiving registry writes it itself.
-        excluded = [self.topics_exclude, re.escape(SCHEMAS)] if self.schema_registry_url else [self.topics_exclude]
-        if self.mirror_merge:  # both kinds of topics have one writer
-            excluded += [re.escape(SCHEMAS), SITE_TOPICS.pattern]
-        return matcher(self.topics_include, ",".join(excluded))
+        return topic_matcher(self.texts)
 
     @property
     def codec(self) -> Compression | None:
@@ -216,6 +214,24 @@ class MirrorSettings:
 
 
 DEFINITIONS: Mapping[str, Definition] = definitions_of(MirrorSettings)
+
+
+def topic_matcher(texts: Mapping[str, str]) -> Callable[[str], bool]:
+    """Returns `includes_topic` for these settings, of which the others need not be valid on this node."""
+    include, exclude, registry, is_merging = (
+        DEFINITIONS[name].parse(texts.get(name, DEFINITIONS[name].default or ""))
+        for name in ("topics.include", "topics.exclude", "schema.registry.url", "mirror.merge")
+    )
+    # If schemas are copied, the registry's topic is excluded, because the receiving registry writes it itself.
+    excluded = [str(exclude), re.escape(SCHEMAS)] if registry else [str(exclude)]
+    if is_merging:  # both kinds of topics have one writer
+        excluded += [re.escape(SCHEMAS), SITE_TOPICS.pattern]
+    return _kept_matcher(str(include), ",".join(excluded))
+
+
+@lru_cache(MATCHERS_MAX)
+def _kept_matcher(include: str, exclude: str) -> Callable[[str], bool]:
+    return matcher(include, exclude)
 
 
 def matcher(include: str, exclude: str) -> Callable[[str], bool]:

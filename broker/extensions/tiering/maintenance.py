@@ -104,7 +104,9 @@ class RemoteLogMaintenance:
             return partial(requests.send, leadership, RemoteChange.MOVE_START, offset=log.log_start_offset)
         if self.lost.is_due(remote_log):
             return None if self.lost.is_paused else partial(self._take_back, remote_log)
-        expired = expired_remote_segments(log, remote_log, self._clock.expiry_ms(), self._clock.dated)
+        expired = expired_remote_segments(
+            log, remote_log, self._clock.expiry_ms(), self._clock.dated, partition.unsent_offset
+        )
         if expired:
             return partial(requests.send, leadership, RemoteChange.START_DELETION, segments=expired)
         return self._choose_read(remote_log) or self._choose_upload(remote_log)
@@ -191,9 +193,11 @@ class RemoteLogMaintenance:
 
 
 def expired_remote_segments(
-    log: PartitionLog, remote_log: RemoteLog, now_ms: int, dated: Dated
+    log: PartitionLog, remote_log: RemoteLog, now_ms: int, dated: Dated, unsent_offset: int | None = None
 ) -> Sequence[RemoteSegment]:
-    """Returns the remote segments that `retention.ms` or `retention.bytes` no longer keep, oldest first."""
+    """Returns the remote segments that `retention.ms` or `retention.bytes` no longer keep, oldest first.
+
+    Records from `unsent_offset` on wait for an outgoing mirror, so only `retention.bytes` deletes them."""
     config = log.config
     if not config.delete:
         return ()
@@ -206,7 +210,8 @@ def expired_remote_segments(
             (each.age_timestamp for each in islice(remote_log.segments, count + 1, None)),
             (each.age_timestamp for each in log.segments if each.base_offset >= remote_log.end_offset),
         )
-        is_too_old = 0 <= config.retention_ms < now_ms - dated_segment(segment.age_timestamp, later, dated)
+        may_age = unsent_offset is None or segment.end_offset <= unsent_offset
+        is_too_old = may_age and 0 <= config.retention_ms < now_ms - dated_segment(segment.age_timestamp, later, dated)
         if not is_too_old and not excess_bytes >= segment.size_bytes > 0:
             break
         excess_bytes -= segment.size_bytes

@@ -8,6 +8,8 @@ Unlike in Kafka, an active segment goes, too, if it ends at the log start offset
 records are too old. A follower deletes an old segment when the leader's log start offset has passed it. Otherwise a
 follower with a wrong clock could later lead without the records.
 
+A segment with records that an outgoing mirror has not sent is never too old. The limit on the size still applies.
+
 With tiered storage (KIP-405), `local.retention.*` replaces `retention.*`, and only segments that the remote log has are
 deleted. Expired remote segments are deleted by `extensions/tiering`.
 

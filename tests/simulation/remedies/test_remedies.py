@@ -80,6 +80,12 @@ REMEDIES = {
     Kind.MIRROR_FAILED: [
         "cluster/test_mirror_cases.py::test_copy_fails_when_the_source_has_lost_records_until_it_is_recovered"
     ],
+    Kind.MIRROR_BACKLOG: [
+        "broker/extensions/mirrors/test_disk_use.py::test_health_names_a_large_backlog_until_it_shrinks"
+    ],
+    Kind.MIRROR_LOST_RECORDS: [
+        "broker/extensions/mirrors/test_unsent_records.py::test_loss_is_counted_at_once_and_warns_until_it_is_accepted"
+    ],
     Kind.REMOTE_UPLOADS_FAIL: [data.store_accepts_uploads_again],
     Kind.REMOTE_READS_FAIL: [data.store_answers_reads_again],
     Kind.REMOTE_LISTINGS_FAIL: [f"{STORES}::test_health_names_a_refused_operation_until_the_work_resumes"],

@@ -5,15 +5,11 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from operator import itemgetter
 from typing import NamedTuple
 
-import msgspec
-
 from millstream.broker.client.mirrors import (
     STALLED,
-    Command,
     DescribeMirrors,
     Event,
     MirrorStatus,
@@ -22,18 +18,14 @@ from millstream.broker.client.mirrors import (
     Totals,
 )
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.extensions.mirrors.asking import ask_status
 from millstream.broker.extensions.mirrors.incoming.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
-from millstream.broker.extensions.mirrors.settings import MirrorSettings, shown
-from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.other_nodes import ask_node, other_nodes
+from millstream.broker.extensions.mirrors.outgoing.holds import led_offsets
+from millstream.broker.extensions.mirrors.settings import shown
+from millstream.broker.handler_support.other_nodes import other_nodes
 from millstream.broker.metadata import NO_LEADER, MetadataImage, MirrorEvent, MirrorEventKind, MirrorState, MirrorTopic
-from millstream.protocol import KafkaError
-from millstream.protocol.messages.internal import MirrorsRequest, MirrorsResponse
 
-ANSWER_TIMEOUT_MS = 5_000
-CLIENT_ID = "mirrors"
-VERSION = 0
 # A copy that was complete less than this long ago does not count as behind, because a fetch may wait that long for new
 # records.
 PROMPT_S = 2.0
@@ -60,7 +52,7 @@ async def describe(mirrors: Mirrors, command: DescribeMirrors) -> list[MirrorSta
     names = None if command.rows_max is None else [row.topic for rows in chosen.values() for row in rows]
     question = DescribeMirrors(command.name, of_node=True, topics=names)
     own = await services.slices.run(_of_node(mirrors, question))
-    answers = await asyncio.gather(*(_ask(services, node_id, question) for node_id in other_nodes(services)))
+    answers = await asyncio.gather(*(ask_status(services, node_id, question) for node_id in other_nodes(services)))
     return await services.slices.run(_merged(statuses, chosen, [own, *answers]))
 
 
@@ -69,24 +61,6 @@ async def describe_one(mirrors: Mirrors, name: str) -> MirrorStatus:
     mirrors.known(name)
     [status] = await describe(mirrors, DescribeMirrors(name))
     return status
-
-
-async def _ask(services: Services, node_id: int, question: Command) -> list[MirrorStatus]:
-    """Ask one node for the status of mirrors.
-
-    Empty if the node does not answer. Its partitions then have no details."""
-    response = await ask_node(
-        services,
-        node_id,
-        MirrorsRequest(command=msgspec.json.encode(question)),
-        MirrorsResponse,
-        client_id=CLIENT_ID,
-        version=VERSION,
-        timeout_ms=ANSWER_TIMEOUT_MS,
-    )
-    if response is None or response.error_code:
-        return []
-    return msgspec.json.decode(response.result, type=list[MirrorStatus])
 
 
 # --- what the metadata know -----------------------------------------------------------------------------------------
@@ -191,27 +165,14 @@ def _of_node(mirrors: Mirrors, command: DescribeMirrors) -> Steps[list[MirrorSta
                 topic.partitions.append(_live(mirrored, mirrors.services.node_id, is_stalled=is_stalled))
         status.topics = list(topics.values())
         found.append(status)
-    found += [sender.status() for other, sender in mirrors.senders.items() if name in ("", other)]
-    for other, settings in list(mirrors.outgoing.items()):
+    for other, sender in list(mirrors.senders.items()):
         if name in ("", other):
-            found.append(MirrorStatus(other, ends=(yield from _ends(mirrors.services, settings))))
+            found.append((yield from sender.status()))
+    for mirror in mirrors.services.metadata.image.mirrors.values():
+        if name in ("", mirror.name) and mirror.is_outgoing:
+            found.append((yield from led_offsets(mirrors.services, mirror)))
     found += [MirrorStatus(other, problem=why) for other, why in mirrors.problems.items() if name in ("", other)]
     return found
-
-
-def _ends(services: Services, settings: MirrorSettings) -> Steps[dict[str, dict[int, int]]]:
-    """The high watermarks of the mirror's partitions that this node leads.
-
-    The status needs them for the lag, because an outgoing mirror's thread sees no new records while its target is
-    down."""
-    ends: dict[str, dict[int, int]] = {}
-    # The mirror's topic pattern can take too long to match. The mirror's thread reports that, so ignore it here.
-    with suppress(KafkaError):
-        for partition in list(services.partitions):
-            yield
-            if partition.is_leader and settings.includes_topic(partition.topic):
-                ends.setdefault(partition.topic, {})[partition.index] = partition.high_watermark
-    return ends
 
 
 def _delay(mirrored: MirroredPartition, now_s: float, *, is_stalled: bool) -> tuple[int | None, int | None]:
@@ -289,7 +250,7 @@ def _merged(
 def _complete_outgoing(status: MirrorStatus, ends: Mapping[tuple[str, int], int]) -> None:
     """Add the lags and totals to the status of an outgoing mirror.
 
-    `ends` are the high watermarks that the leaders have reported."""
+    `ends` are the high watermarks that the leaders have just reported. Those of the mirror can be a second old."""
     if status.node_id < 0:
         status.problem = status.problem or "the node that runs this mirror has not begun, or does not answer"
     for topic in status.topics:
@@ -297,9 +258,6 @@ def _complete_outgoing(status: MirrorStatus, ends: Mapping[tuple[str, int], int]
             if each.end_offset >= 0 and (end := ends.get((topic.name, each.partition))) is not None:
                 each.source_end_offset = max(each.source_end_offset, end)
                 each.lag = max(0, each.source_end_offset - each.end_offset)
-                if each.state == STALLED and not (each.lag or each.reason or status.problem):
-                    # A partition without lag or problem is not stalled, even if no round has served it lately.
-                    each.state, each.behind_ms = MirrorState.MIRRORING.name, 0
     if status.totals is None:
         return
     for topic in status.topics:

@@ -15,6 +15,8 @@ run the mirror for a moment, the transactional id fences the former one.
 | `records.py` | committed records as batches of a producer |
 | `offsets.py` | the table of offsets |
 | `merging.py`, `site_table.py` | what differs if many sites write the same topics |
+| `progress.py`, `backlog.py` | how far it has sent, what waits and what is lost, also without the target |
+| `holds.py`, `disk_use.py` | on every node: unsent records do not expire, and health warns before they fill the disk |
 """
 
 from __future__ import annotations
@@ -23,17 +25,20 @@ import asyncio
 import logging
 import threading
 import time
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.mirrors import STALLED, MirrorStatus, PartitionStatus, Skipped, TopicStatus
+from millstream.broker.client.mirrors import STALLED, MirrorStatus, PartitionStatus, SentEnds, Skipped, TopicStatus
 from millstream.broker.client.offsets import list_offsets
 from millstream.broker.client.transactional_producer import BatchRefused
+from millstream.broker.controller.mirrors import Change, settings_checksum
 from millstream.broker.event_loop.background import growing_pause_s
+from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.mirrors.daemon_thread import in_daemon_thread
+from millstream.broker.extensions.mirrors.outgoing.backlog import Backlog, Waiting
 from millstream.broker.extensions.mirrors.outgoing.groups import GroupRefresher, copy_all_but_topics
 from millstream.broker.extensions.mirrors.outgoing.merging import MergingSession
 from millstream.broker.extensions.mirrors.outgoing.offsets import read_current_table
@@ -44,9 +49,12 @@ from millstream.broker.extensions.mirrors.outgoing.topics import copy_topic_sett
 from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.settings import CLIENT_ID, STALLED_AFTER_ERROR_S, MirrorSettings
 from millstream.broker.extensions.mirrors.sync.registries import send_schemas
+from millstream.broker.extensions.mirrors.sync.setting_rules import EXCLUDED
 from millstream.broker.extensions.mirrors.transfer_sizes import MirrorMemory
 from millstream.broker.handler_support import Services
+from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.metadata import Mirror, MirrorState
+from millstream.broker.metadata_log import uuid_text
 from millstream.broker.platform.cores import run_on_any_core
 from millstream.broker.platform.outside_threads import OutsideThreads
 from millstream.protocol import KafkaError, ProtocolError, TopicPartition
@@ -64,7 +72,14 @@ PROMPT_S = 2.0
 class Outgoing:
     """An outgoing mirror with its thread. It runs from its creation until `stop`."""
 
-    def __init__(self, mirror: Mirror, settings: MirrorSettings, services: Services, memory: MirrorMemory) -> None:
+    def __init__(
+        self,
+        mirror: Mirror,
+        settings: MirrorSettings,
+        services: Services,
+        memory: MirrorMemory,
+        change: Callable[[Change], Awaitable[object]],
+    ) -> None:
         self._mirror = mirror
         self._settings = settings
         self._services = services
@@ -74,8 +89,9 @@ class Outgoing:
         self._skipped: list[Skipped] = []
         self._left_out: frozenset[TopicPartition] = frozenset()
         self._groups = GroupRefresher(mirror.name, settings, services)
-        self._lasting = Lasting(memory)
         self._site = SiteTable(mirror.name, services.cluster_id, services.node_id) if settings.mirror_merge else None
+        self._backlog = Backlog(mirror, settings, services, change, self._complete_s)
+        self._lasting = Lasting(memory)
         self._session: OutgoingSession | None = None
         # The progress of the partitions in the last session that had any. The status shows it until a new session
         # begins.
@@ -92,6 +108,7 @@ class Outgoing:
             own.abandon()
             target.interrupt()  # it may complete its transaction, which would otherwise hold up the target's consumers
         self._groups.stop()
+        await self._backlog.stop()
         threads = (self._thread, self._groups.thread)
         joining = OutsideThreads("mirror-stop", threads_max=len(threads), call_s_max=None)
         await asyncio.gather(*(joining.run(thread.join, STOP_TIMEOUT_S) for thread in threads))
@@ -101,23 +118,35 @@ class Outgoing:
         """Why the mirror does not copy, or ""."""
         return self._problem or self._lasting_error()
 
-    def status(self) -> MirrorStatus:
-        """The mirror's progress and problems. Partitions whose copying could not start are listed as stalled."""
-        session = self._session  # the thread can replace it at any time
-        partitions = self._former if session is None or not session.has_begun else dict(session.partitions)
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the mirror cannot reach its target, or cannot begin to copy records that wait."""
+        partitions = self._backlog.partitions
+        return bool(self.problem) or any(one in partitions and partitions[one].lag for one in self._left_out)
+
+    def findings(self) -> Iterator[Finding]:
+        name = self._mirror.name
+        if failed := sorted(one for one in list(self._lasting.refusals) if self._has_failed(one)):
+            yield Finding(
+                Kind.MIRROR_FAILED,
+                Severity.WARNING,
+                f"Mirror {name} has stopped sending some records to its target",
+                "This says why, and what to do:",
+                partitions=tuple(f"{topic}-{index}" for topic, index in failed),
+                count=len(failed),
+                command=f"millstream mirrors status {name}",
+            )
+        yield from self._backlog.findings()
+
+    def status(self) -> Steps[MirrorStatus]:
+        """The mirror's progress and problems. It lists every partition that should be sent."""
+        yield from self._backlog.measure()
         problem = self.problem
-        stalled_s = self._settings.stalled_s(problem)
-        found = {one: self._partition_status(one, sent, problem) for one, sent in partitions.items()}
-        is_stuck = bool(problem) or time.monotonic() - self._lasting.round_ended_s > stalled_s
-        # The mirror's topic pattern can take too long to match. The mirror's thread reports that, so ignore it here.
-        with suppress(KafkaError):
-            for topic in sent_topics(self._settings, self._services.metadata.image):
-                for one in [(topic.name, each.partition) for each in topic.partitions]:
-                    if one not in found and (is_stuck or one in self._left_out):
-                        found[one] = PartitionStatus(one[1], STALLED, node_id=self._services.node_id)
         topics: dict[str, TopicStatus] = {}
-        for one in sorted(found):
-            topics.setdefault(one[0], TopicStatus(one[0], MirrorState.MIRRORING.name)).partitions.append(found[one])
+        for one, waiting in sorted(self._backlog.partitions.items()):
+            yield
+            topic = topics.setdefault(one[0], TopicStatus(one[0], MirrorState.MIRRORING.name))
+            topic.partitions.append(self._partition_status(one, waiting, problem))
         return MirrorStatus(
             self._mirror.name,
             node_id=self._services.node_id,
@@ -126,7 +155,31 @@ class Outgoing:
             warning=self._site.warning if self._site else "",
             skipped=[*self._skipped, *self._groups.skipped],
             topics=list(topics.values()),
+            sent=self.sent_ends(),
         )
+
+    def sent_ends(self) -> SentEnds:
+        found = SentEnds(settings_checksum(self._mirror))
+        for (topic_id, index), progress, *_ in self._backlog.partitions.values():
+            if progress is not None:
+                found.ends.setdefault(uuid_text(topic_id), {})[index] = progress.offset, progress.leader_epoch
+        return found
+
+    def _sent(self, one: TopicPartition) -> SentPartition | None:
+        session = self._session  # the thread can replace it at any time
+        return (self._former if session is None or not session.has_begun else session.partitions).get(one)
+
+    def _complete_s(self, one: TopicPartition) -> float | None:
+        return None if (sent := self._sent(one)) is None else sent.complete_s
+
+    def _has_failed(self, one: TopicPartition) -> bool:
+        """Whether a partition needs an operator."""
+        refusal, waiting = self._lasting.refusals.get(one), self._backlog.partitions.get(one)
+        if refusal is None or refusal.is_passing or waiting is None:
+            return False
+        stored = self._backlog.progress.stored(waiting.key)
+        passed_offset = max(waiting.start_offset, 0 if stored is None else stored.skipped_end_offset)
+        return not 0 <= refusal.record_offset < passed_offset
 
     def _lasting_error(self) -> str:
         """The text of an error that a client has been retrying for some seconds, or "".
@@ -137,34 +190,54 @@ class Outgoing:
                 return self._problem_text(failure.why)
         return ""
 
-    def _partition_status(self, one: TopicPartition, sent: SentPartition, problem: str) -> PartitionStatus:
-        state, refusal = MirrorState.MIRRORING.name, self._lasting.refusals.get(one)
-        has_failed = bool(problem) and sent.position < sent.end
-        if refusal is not None and not refusal.is_passing:
-            state = MirrorState.FAILED.name
-        elif refusal or has_failed or time.monotonic() - sent.advanced_s > self._settings.stalled_s(problem):
-            state = STALLED
-        reason = "" if refusal is None else refusal.why
-        if not reason and sent.end <= sent.position < sent.high_watermark:
-            reason = f"a transaction is open here. The records from offset {sent.end} on follow when it has ended"
+    def _partition_status(self, one: TopicPartition, waiting: Waiting, problem: str) -> PartitionStatus:
+        sent = self._sent(one)
+        state = self._state(one, waiting, sent, problem)
+        has_begun = self._backlog.progress.has_begun(waiting.key) and one not in self._left_out
         return PartitionStatus(
             one[1],
             state,
             node_id=self._services.node_id,
-            end_offset=sent.position,
-            source_end_offset=sent.high_watermark,
-            lag=None if sent.end < 0 else max(0, sent.high_watermark - sent.position),
-            behind_ms=self._behind_ms(sent, is_healthy=state == MirrorState.MIRRORING.name and not problem),
-            lost_records=sent.offsets.lost_records + sent.lost,
-            reason=reason,
+            end_offset=waiting.next_offset if has_begun else -1,
+            source_end_offset=waiting.end_offset,
+            lag=waiting.lag,
+            behind_ms=self._behind_ms(waiting, is_healthy=state == MirrorState.MIRRORING.name and not problem),
+            bytes_copied=self._lasting.bytes_copied[waiting.key],
+            lost_records=waiting.lost_records,
+            unaccepted_records=self._backlog.unaccepted_records(waiting),
+            reason=self._reason(one, sent),
         )
 
-    def _behind_ms(self, sent: SentPartition, *, is_healthy: bool) -> int | None:
-        """For how long the target has lacked records, or has not answered."""
-        if sent.complete_s is None:
-            return None if is_healthy else round((time.monotonic() - sent.advanced_s) * 1000)
-        behind_s = time.monotonic() - sent.complete_s
-        return 0 if behind_s < PROMPT_S and is_healthy else round(behind_s * 1000)
+    def _state(self, one: TopicPartition, waiting: Waiting, sent: SentPartition | None, problem: str) -> str:
+        if self._has_failed(one):
+            return MirrorState.FAILED.name
+        advanced_s = self._lasting.round_ended_s if sent is None else sent.advanced_s
+        is_idle = time.monotonic() - advanced_s > self._settings.stalled_s(problem)
+        may_wait = waiting.lag != 0
+        # A partition without lag or problem is not stalled, even if no round has served it lately.
+        if (problem and (may_wait or is_idle)) or (may_wait and is_idle):
+            return STALLED
+        return STALLED if one in self._lasting.refusals or one in self._left_out else MirrorState.MIRRORING.name
+
+    def _reason(self, one: TopicPartition, sent: SentPartition | None) -> str:
+        if (refusal := self._lasting.refusals.get(one)) is None:
+            if sent is not None and sent.end <= sent.position < sent.high_watermark:
+                return f"a transaction is open here. The records from offset {sent.end} on follow when it has ended"
+            return ""
+        if refusal.record_offset < 0:
+            return refusal.why
+        skip = f"millstream mirrors skip {self._mirror.name} {one[0]}:{one[1]} {refusal.record_offset}"
+        return (
+            f"the target refuses the record at offset {refusal.record_offset}: {refusal.why.rstrip('.')}. Change the "
+            f"target's topic so that it accepts the record, or go on without it: `{skip}`"
+        )
+
+    def _behind_ms(self, waiting: Waiting, *, is_healthy: bool) -> int | None:
+        """For how long the target has lacked records."""
+        if waiting.progress is None or waiting.progress.behind_since_ms is None:
+            return None if waiting.lag is None else 0
+        behind_ms = max(0, self._services.clock.now_ms() - waiting.progress.behind_since_ms)
+        return 0 if behind_ms < PROMPT_S * 1000 and is_healthy else behind_ms
 
     def _run(self) -> None:
         run_on_any_core()
@@ -199,6 +272,7 @@ class Outgoing:
             image=lambda: self._services.metadata.image,
             is_stopped=self._is_stopped,
             lasting=self._lasting,
+            progress=self._backlog.progress,
             former=self._former,
         )
         try:
@@ -209,7 +283,9 @@ class Outgoing:
 
     def _refreshed(self, skipped: list[Skipped]) -> None:
         assert self._session is not None
-        self._skipped, self._left_out = skipped, self._session.left_out
+        # A setting that is excluded on purpose needs no attention. `sync` and `verify` still list it.
+        self._skipped = [each for each in skipped if EXCLUDED not in each.why]
+        self._left_out = self._session.left_out
         self._problem, self._refreshed_ms = "", self._services.clock.now_ms()
 
     def _failed(self, why: str) -> None:

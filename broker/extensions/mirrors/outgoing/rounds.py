@@ -22,6 +22,7 @@ import math
 import random
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -53,7 +54,7 @@ from millstream.broker.extensions.mirrors.outgoing.site_table import Stretches
 from millstream.broker.extensions.mirrors.outgoing.topics import has_batch
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.transfer_sizes import GOAL_S, MirrorMemory, Portion
-from millstream.protocol import ErrorCode, KafkaError, TopicPartition
+from millstream.protocol import ErrorCode, KafkaError, TopicIdPartition, TopicPartition
 from millstream.protocol.messages.fetch import PartitionData
 from millstream.protocol.messages.list_offsets import EARLIEST
 from millstream.protocol.records import Compression, Record
@@ -81,6 +82,9 @@ ATTEMPT_GROWTH = 4
 LONG_TRANSACTION_MS_MAX = 900_000
 MISSING = (ErrorCode.LEADER_NOT_AVAILABLE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 TOO_LARGE = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
+# The errors that one record of a batch can cause.
+OF_A_RECORD = (*TOO_LARGE, ErrorCode.INVALID_TIMESTAMP, ErrorCode.INVALID_RECORD, ErrorCode.CORRUPT_MESSAGE)
+NO_KEY: TopicIdPartition = (b"", -1)
 
 
 @dataclass(slots=True)
@@ -104,6 +108,24 @@ class SentPartition:
     # everything or got records.
     complete_s: float | None = None
     advanced_s: float = field(default_factory=time.monotonic)
+    # These are set by `Progress`. An earlier connection has passed the offsets before `settled_offset`, so they are not
+    # lost if they are deleted. Refused records before `skipped_end_offset` are left out.
+    key: TopicIdPartition = NO_KEY
+    settled_offset: int = 0
+    skipped_end_offset: int = 0
+    # The search for a refused record: before `suspect_end_offset`, a batch has at most `suspect_bytes_max`.
+    suspect_end_offset: int = 0
+    suspect_bytes_max: int = 0
+
+    @property
+    def copied_end_offset(self) -> int:
+        """The offset after the last record in the target's table. 0 if there is none."""
+        return self.offsets.copied_end_offset if isinstance(self.offsets, Stretches) else self.offsets.next_offset
+
+    @property
+    def next_batch_bytes_max(self) -> int:
+        is_searching = self.position < self.suspect_end_offset
+        return min(self.batch_bytes_max, self.suspect_bytes_max) if is_searching else self.batch_bytes_max
 
     def entries_for(self, runs: Sequence[Run], batches: Sequence[OutgoingBatch]) -> list[Entry]:
         """Add the written `runs` to this partition's offset mapping. Returns the records for the offset table."""
@@ -118,7 +140,8 @@ class Refusal:
     """Why this cluster or the target refuses the records of a partition, and when to retry.
 
     `is_passing`: the error usually ends without an operator. `has_aborted`: the last attempt made the transaction
-    abort. `longest_s`: the duration of the longest attempt that did so."""
+    abort. `longest_s`: the duration of the longest attempt that did so. `record_offset`: the one record that is
+    refused, or -1."""
 
     why: str
     failures: int
@@ -126,6 +149,7 @@ class Refusal:
     is_passing: bool = False
     has_aborted: bool = False
     longest_s: float = 0.0
+    record_offset: int = -1
 
 
 @dataclass(slots=True)
@@ -133,6 +157,7 @@ class Lasting:
     """The state of an outgoing mirror that is kept across reconnections: refusals, transfer size and timing."""
 
     memory: MirrorMemory
+    bytes_copied: Counter[TopicIdPartition] = field(default_factory=Counter)
     refusals: dict[TopicPartition, Refusal] = field(default_factory=dict)
     portion: Portion = field(default_factory=lambda: Portion(FIRST_ROUND_BYTES, FETCH_BYTES))
     # The transaction timeout for the next connection. It is raised for a large record, and reset by that connection.
@@ -296,7 +321,7 @@ class Rounds:
             sent.end = data.last_stable_offset if data.last_stable_offset >= 0 else data.high_watermark
             sent.high_watermark = data.high_watermark
             try:
-                bytes_max = min(sent.batch_bytes_max, self._portion.size_bytes)
+                bytes_max = min(sent.next_batch_bytes_max, self._portion.size_bytes)
                 return committed_batches(data, sent.position, bytes_max, self._form, free_bytes)
             except KafkaError as error:
                 self._refuse(one, error)
@@ -312,17 +337,17 @@ class Rounds:
         if first <= sent.position:
             self._stop(partition, sent)
             return
-        lost = first - sent.position
-        logger.warning(
-            "the mirror %s lacks %d offsets of %s-%d, from %d on: they were deleted here before they were copied. "
-            "Raise the topic's retention.ms until the mirror has caught up",
-            self._name,
-            lost,
-            *partition,
-            sent.position,
-        )
-        sent.lost += lost
-        sent.position = first
+        if (lost := first - max(sent.position, sent.settled_offset)) > 0:
+            logger.warning(
+                "the mirror %s lacks %d offsets of %s-%d, from %d on: they were deleted here before they were copied. "
+                "Raise the topic's retention.bytes to keep more",
+                self._name,
+                lost,
+                *partition,
+                first - lost,
+            )
+            sent.lost += lost
+        sent.position, sent.leader_epoch = first, -1
 
     def _has_last_batch(self, partition: TopicPartition, sent: SentPartition) -> bool:
         """Whether the local log still has the last batch that was copied. If not, copying the partition stops.
@@ -444,9 +469,15 @@ class Rounds:
                 # Retry with smaller batches: the target's limit is unknown, or the target recompresses them to a larger
                 # size.
                 partitions[one].batch_bytes_max = min(partitions[one].batch_bytes_max, batches[one].size_bytes) // 2
+            elif error.code in OF_A_RECORD and batches[one].count > 1:
+                # Halve the batch until the refused record is alone. The records before it are copied meanwhile.
+                partitions[one].suspect_end_offset = batches[one].next_offset
+                partitions[one].suspect_bytes_max = batches[one].size_bytes // 2
             else:
                 self.misses_partition |= error.code in MISSING
                 self._refuse(one, error)
+                if error.code in OF_A_RECORD:
+                    self._refusals[one].record_offset = batches[one].next_offset - 1
         for there, offset in written.offsets.items():
             known = partitions[here[there]].offsets
             if isinstance(known, PartitionOffsets) and offset < known.target_end:
@@ -483,6 +514,9 @@ class Rounds:
             sent.position, sent.leader_epoch = read.next_offset, read.leader_epoch
         elif written:
             sent.position, sent.leader_epoch = written[-1].next_offset, written[-1].leader_epoch
+        self._lasting.bytes_copied[sent.key] += sum(batch.size_bytes for batch in written)
+        if len(written) < len(read.batches):
+            self._skip_if_asked(one, sent, read.batches[len(written)])
         if read.next_offset > position:
             self._served[one] = self._number
         if sent.position > position or sent.position >= sent.end:
@@ -491,6 +525,15 @@ class Rounds:
                 del self._refusals[one]
         if sent.position >= sent.end:
             sent.complete_s = sent.advanced_s
+
+    def _skip_if_asked(self, one: TopicPartition, sent: SentPartition, unwritten: OutgoingBatch) -> None:
+        """Pass the first batch that was not written, if it is one refused record that an operator has given up."""
+        refusal, offset = self._refusals.get(one), unwritten.next_offset - 1
+        if refusal is not None and unwritten.count == 1 and refusal.record_offset == offset < sent.skipped_end_offset:
+            logger.warning("the mirror %s skips offset %d of %s-%d, which the target refuses", self._name, offset, *one)
+            sent.position, sent.leader_epoch = unwritten.next_offset, unwritten.leader_epoch
+            sent.suspect_end_offset, sent.suspect_bytes_max = sent.skipped_end_offset, 1
+            del self._refusals[one]
 
     def _refuse(self, partition: TopicPartition, error: KafkaError, *, aborted_after_s: float | None = None) -> None:
         """Note a refusal, and choose when the partition is tried again.

@@ -17,8 +17,9 @@ from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.mirrors import TABLE_TOPIC, Skipped
 from millstream.broker.client.offsets import list_offsets
 from millstream.broker.extensions.mirrors.outgoing.offsets import Entry, PartitionOffsets, read_table
+from millstream.broker.extensions.mirrors.outgoing.progress import Progress
 from millstream.broker.extensions.mirrors.outgoing.records import Run
-from millstream.broker.extensions.mirrors.outgoing.rounds import Lasting, Rounds, SentPartition
+from millstream.broker.extensions.mirrors.outgoing.rounds import NO_KEY, Lasting, Rounds, SentPartition
 from millstream.broker.extensions.mirrors.outgoing.topics import (
     copy_topic_settings,
     find_starts,
@@ -60,6 +61,7 @@ class OutgoingSession:
         image: Callable[[], MetadataImage],
         is_stopped: threading.Event,
         lasting: Lasting,
+        progress: Progress,
         former: Mapping[TopicPartition, SentPartition],
     ) -> None:
         """`former` has the progress of the partitions in the previous session, so that their status carries over."""
@@ -72,7 +74,7 @@ class OutgoingSession:
         self._image = image
         self._name = name
         self._is_stopped = is_stopped
-        self._lasting = lasting
+        self._lasting, self._progress = lasting, progress
         self._former = former
         self._table: dict[tuple[str, str, int], PartitionOffsets] = {}
         self._rounds: Rounds
@@ -103,6 +105,7 @@ class OutgoingSession:
                 refreshed_s, must_copy_groups = time.monotonic(), True
             began_s, image = time.monotonic(), self._image()
             copied_bytes = self._rounds.copy({one: sent for one, sent in self.partitions.items() if is_led(image, one)})
+            self._progress.after_round(self.partitions, self._lasting.refusals)
             self.has_copied |= bool(copied_bytes)
             self._lasting.round_ended_s = time.monotonic()
             if must_copy_groups and not copied_bytes:
@@ -148,6 +151,9 @@ class OutgoingSession:
             if one[0] not in topics or uuid_text(topics[one[0]].topic_id) != sent.offsets.topic_id:
                 del self.partitions[one]  # the topic was deleted here
         self._prepare_topics(topics, skip)
+        for (name, index), sent in self.partitions.items():
+            if sent.key is NO_KEY:
+                self._progress.resume((topics[name].topic_id, index), sent)
         wanted = frozenset((name, each.partition) for name, topic in topics.items() for each in topic.partitions)
         self.left_out = wanted.difference(self.partitions)
 
@@ -231,6 +237,7 @@ class OutgoingSession:
             sent, former = self.partitions[one], self._former[one]
             sent.complete_s, sent.advanced_s = former.complete_s, former.advanced_s
             sent.end, sent.high_watermark = former.end, former.high_watermark
+            sent.suspect_end_offset, sent.suspect_bytes_max = former.suspect_end_offset, former.suspect_bytes_max
 
     def _mirrored_end_offset(self, topic: TopicImage, index: int) -> int:
         """The offset up to which this partition was once mirrored in from the cluster that is now the target.

@@ -191,6 +191,8 @@ class Stretches:
         # The id of the stretch that further records of its epoch extend, or "".
         self._open = ""
         self.next_offset, self.leader_epoch, self.lost_records = 0, -1, 0
+        # The offset after the last record that was sent. 0 if there is none.
+        self.copied_end_offset = 0
 
     @property
     def topic_id(self) -> str:
@@ -217,12 +219,14 @@ class Stretches:
                 # One of several stretches could be that of a clone, which must not be extended.
                 self._open = name if evidence is Evidence.LAST_RECORD or len(stretches) == 1 else ""
         self.next_offset = start if sent_end < 0 else sent_end
+        self.copied_end_offset = max(0, sent_end)
 
     def add(self, batches: Sequence[OutgoingBatch], lost: int) -> list[Entry]:
         """Add written batches, and return the entries to write to the table.
 
         Each batch has records of one leader epoch. `lost` offsets before them were deleted before they were sent."""
         self.lost_records += lost
+        self.copied_end_offset = batches[-1].next_offset
         changed: dict[str, Stretch | None] = {}
         for batch in batches:
             first, newest_ms = batch.sources[0][0], max(record.timestamp for record in batch.records)

@@ -13,6 +13,7 @@ from millstream.broker.tools.cli.mirrors.create import alter, create, say_deleti
 from millstream.broker.tools.cli.mirrors.options import DryRun, Name, Topics, end_with_differences
 from millstream.broker.tools.cli.mirrors.promote import compare_with_source, copy_late, failover, promote, sync
 from millstream.broker.tools.cli.mirrors.status import list_all, status
+from millstream.broker.tools.cli.mirrors.unsent import accept_loss, skip
 from millstream.broker.tools.cli.mirrors.verify import verify
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say
@@ -93,6 +94,8 @@ app.command("promote", cls=KafkaCommand)(promote)
 app.command("failover", cls=KafkaCommand)(failover)
 app.command("verify", cls=KafkaCommand)(verify)
 app.command("copy-late", cls=KafkaCommand)(copy_late)
+app.command("skip", cls=KafkaCommand)(skip)
+app.command("accept-loss", cls=KafkaCommand)(accept_loss)
 
 
 @app.command("delete", cls=KafkaCommand)

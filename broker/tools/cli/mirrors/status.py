@@ -9,6 +9,7 @@ import msgspec
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import (
+    ACCEPT_LOSS,
     COPY_LATE,
     LATE,
     NEXT_STEPS,
@@ -24,7 +25,7 @@ from millstream.broker.client.sites import Site, list_sites
 from millstream.broker.tools.cli.mirrors.options import Name, Topics
 from millstream.broker.tools.cli.mirrors.promote import compare_with_source
 from millstream.broker.tools.cli.options import Json
-from millstream.broker.tools.cli.output import show, show_json, show_rows
+from millstream.broker.tools.cli.output import counted, show, show_json, show_rows
 
 PARTITION_COLUMNS = {
     "topic": "TOPIC",
@@ -167,6 +168,9 @@ def _remarks(found: MirrorStatus) -> Iterator[str]:
                 yield f"{place}: {partition.reason}.{again}"
             for event in partition.events:
                 yield f"{place}, offsets {event.offset} to {event.end_offset - 1}: {event.text}."
+    if lost := sum(each.unaccepted_records for topic in found.topics for each in topic.partitions):
+        accept = ACCEPT_LOSS.format(found.name)
+        yield f"Deleted before they were sent: {counted(lost, 'record')}. `{accept}` ends the health warning."
     for skipped in found.skipped:
         yield f"Not copied: {skipped.kind} {skipped.name}: {skipped.why}."
     if any(skipped.kind == LATE for skipped in found.skipped):

@@ -1,0 +1,63 @@
+"""Stores how far outgoing mirrors have sent. Leaders keep the later records, and health reports lost ones."""
+
+from __future__ import annotations
+
+from zlib import crc32
+
+import msgspec
+
+from millstream.broker.controller.mirrors.changes import SentChange, SetSentOffsets
+from millstream.broker.controller.mirrors.definitions import unknown_mirror
+from millstream.broker.metadata import (
+    MetadataImage,
+    MetadataRecord,
+    Mirror,
+    SentOffsets,
+    SentOffsetsRecord,
+    stores_sent_offsets,
+)
+from millstream.protocol.errors import ErrorCode, KafkaError
+
+
+def set_sent_offsets(image: MetadataImage, change: SetSentOffsets) -> list[MetadataRecord]:
+    """Progress may also go back, because a target can lose records. Partitions of deleted topics are ignored."""
+    require_sent_offsets(image)
+    mirror = image.mirrors.get(change.mirror)
+    if mirror is None:
+        raise unknown_mirror(image, change.mirror)
+    if settings_checksum(mirror) != change.settings_checksum:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"the mirror {mirror.name} was changed in the meantime")
+    stored = image.sent_offsets.get(mirror.name, {})
+    records: list[MetadataRecord] = [
+        SentOffsetsRecord(mirror.name, *key, None) for key in change.removed if key in stored
+    ]
+    for each in change.changes:
+        known = stored.get((each.topic_id, each.partition))
+        if each.topic_id in image.topics_by_id and (offsets := _changed(known, each)) != known:
+            records.append(SentOffsetsRecord(mirror.name, each.topic_id, each.partition, offsets))
+    return records
+
+
+def require_sent_offsets(image: MetadataImage) -> None:
+    """Raises KafkaError while a node of the previous release may have to read the metadata."""
+    if not stores_sent_offsets(image):
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            "the cluster cannot store this before its upgrade is finished: millstream features upgrade --execute",
+        )
+
+
+def settings_checksum(mirror: Mirror) -> int:
+    return crc32(msgspec.json.encode(sorted(mirror.settings.items())))
+
+
+def _changed(known: SentOffsets | None, change: SentChange) -> SentOffsets | None:
+    if change.progress is not None:
+        known = (
+            SentOffsets(change.progress) if known is None else msgspec.structs.replace(known, progress=change.progress)
+        )
+    if known is not None and change.accepted_records is not None:
+        known = msgspec.structs.replace(known, accepted_records=change.accepted_records)
+    if known is not None and change.skipped_end_offset is not None:
+        known = msgspec.structs.replace(known, skipped_end_offset=change.skipped_end_offset)
+    return known

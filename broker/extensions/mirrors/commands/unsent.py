@@ -1,0 +1,73 @@
+"""The commands with which an operator gives up records of an outgoing mirror: `skip` and `accept-loss`."""
+
+from __future__ import annotations
+
+from millstream.broker.client.mirrors import AcceptLoss, MirrorStatus, Outcome, SkipRecords
+from millstream.broker.controller.mirrors import SentChange, SetSentOffsets, require_sent_offsets, settings_checksum
+from millstream.broker.extensions.mirrors.commands.completeness import known_losses
+from millstream.broker.extensions.mirrors.commands.status import describe_one
+from millstream.broker.extensions.mirrors.mirrors import Mirrors
+from millstream.protocol.errors import ErrorCode, KafkaError
+
+# How long a command waits until the mirror has stored the first progress of a partition.
+STORED_WAIT_S_MAX = 30.0
+
+
+async def skip_records(mirrors: Mirrors, command: SkipRecords) -> Outcome:
+    status, place = await _status(mirrors, command.name), f"{command.topic}-{command.partition}"
+    topics = [topic for topic in status.topics if topic.name == command.topic]
+    found = next((each for topic in topics for each in topic.partitions if each.partition == command.partition), None)
+    if found is None:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"{command.name} does not send {place}")
+    if command.offset < found.end_offset:
+        return Outcome(messages=[f"Nothing to skip: {command.name} is already past this offset of {place}."])
+    if command.offset >= found.source_end_offset:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"{place} has no record at offset {command.offset}")
+    topic_id = _topic_id(mirrors, command.topic)
+    await _store(
+        mirrors, command.name, [SentChange(topic_id, command.partition, skipped_end_offset=command.offset + 1)]
+    )
+    done = f"{command.name} skips the records of {place} that the target refuses, up to offset {command.offset}."
+    return Outcome(topics=[command.topic], messages=[done])
+
+
+async def accept_loss(mirrors: Mirrors, command: AcceptLoss) -> Outcome:
+    status = await _status(mirrors, command.name)
+    topics = [topic for topic in status.topics if any(each.unaccepted_records for each in topic.partitions)]
+    changes = [
+        SentChange(_topic_id(mirrors, topic.name), each.partition, accepted_records=each.lost_records)
+        for topic in topics
+        for each in topic.partitions
+        if each.unaccepted_records
+    ]
+    await _store(mirrors, command.name, changes)
+    return Outcome(topics=[topic.name for topic in topics], messages=known_losses(topics))
+
+
+async def _status(mirrors: Mirrors, name: str) -> MirrorStatus:
+    if not mirrors.known(name).is_outgoing:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST, f"{name} copies to this cluster. This command is for mirrors with --to"
+        )
+    require_sent_offsets(mirrors.services.metadata.image)
+    status = await describe_one(mirrors, name)
+    if status.node_id < 0:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"nothing has changed: {status.problem}")
+    return status
+
+
+def _topic_id(mirrors: Mirrors, name: str) -> bytes:
+    if (topic := mirrors.services.metadata.image.topics_by_name.get(name)) is None:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"the topic {name} was deleted in the meantime")
+    return topic.topic_id
+
+
+async def _store(mirrors: Mirrors, name: str, changes: list[SentChange]) -> None:
+    def has_entries() -> bool:
+        stored = mirrors.services.metadata.image.sent_offsets.get(name, {})
+        return all((each.topic_id, each.partition) in stored for each in changes)
+
+    await mirrors.wait_until(has_entries, STORED_WAIT_S_MAX)
+    if not has_entries():
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"nothing has changed: {name} has not stored its progress yet")
+    await mirrors.change(SetSentOffsets(name, settings_checksum(mirrors.known(name)), changes))

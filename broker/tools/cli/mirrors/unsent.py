@@ -1,0 +1,47 @@
+"""`millstream mirrors skip` and `accept-loss`: give up records that an outgoing mirror cannot send."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.mirrors import AcceptLoss, Outcome, SkipRecords, send_command
+from millstream.broker.tools.cli.mirrors.options import Name
+from millstream.broker.tools.cli.options import parse_partitions
+from millstream.broker.tools.cli.output import say
+
+OFFSET_MAX = 2**63 - 2
+
+
+def skip(
+    client: Client,
+    name: Name,
+    partition: Annotated[str, typer.Argument(metavar="TOPIC:PARTITION", help="The partition in this cluster.")],
+    offset: Annotated[int, typer.Argument(min=0, max=OFFSET_MAX, help="The last offset that may be skipped.")],
+) -> None:
+    """Let an outgoing mirror go on without the records up to OFFSET that its target refuses.
+
+    Records that the target accepts are still sent, and none is deleted here. `status` shows the offset.
+
+    Example: millstream mirrors skip up readings:0 1500
+    """
+    [(topic, numbers)] = parse_partitions([partition]).items()
+    if numbers is None or len(numbers) != 1:
+        raise typer.BadParameter(f"{partition!r} must name one partition, such as {topic}:0")
+    for message in send_command(client, SkipRecords(name, topic, numbers[0], offset), Outcome).messages:
+        say(message)
+
+
+def accept_loss(client: Client, name: Name) -> None:
+    """End the health warning about records that were deleted before an outgoing mirror had sent them.
+
+    `status` still counts them. A further loss warns again.
+
+    Example: millstream mirrors accept-loss up
+    """
+    outcome = send_command(client, AcceptLoss(name), Outcome)
+    for message in outcome.messages:
+        say(message)
+    say("Accepted the loss." if outcome.topics else f"{name} has no new loss.")

@@ -1,0 +1,304 @@
+"""Records that an outgoing mirror has not sent: they do not expire, and status, metrics and health report them."""
+
+import re
+import shlex
+
+import pytest
+from support.exhaustive import mostly_exhaustive
+from support.mirrors import QUICK
+from support.thread_node import NOW_MS, ThreadNode, controller_and_brokers
+from support.waiting import wait_until
+
+from millstream.broker.client.comparing import Log
+from millstream.broker.client.configs import Alterations, alter_configs
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.mirrors import (
+    AcceptLoss,
+    AlterMirror,
+    CreateMirror,
+    DeleteMirror,
+    Outcome,
+    SkipRecords,
+    describe_mirror,
+    send_command,
+)
+from millstream.broker.client.topics import delete_topics
+from millstream.broker.cluster import write_first_features
+from millstream.broker.extensions.admin.mirror_metrics import mirror_families, read_mirrors
+from millstream.broker.extensions.admin.node_metrics import health_families
+from millstream.broker.metadata import METADATA_VERSION
+from millstream.broker.releases import BASE_LEVEL
+from millstream.broker.tools.cli.app import run
+from millstream.protocol.config_numbers import ResourceType
+from millstream.wal import OsFilesystem
+
+pytestmark = pytest.mark.slow
+
+TOPIC = "readings"
+DAY_MS = 86_400_000
+SITE = {"log.retention.check.interval.ms": "50"}
+# The target keeps its own retention.
+MIRROR = {**QUICK, "mirror.direction": "out", "topic.properties.exclude": ".*", "request.timeout.ms": "5000"}
+MERGING = {**QUICK, "mirror.direction": "out", "mirror.merge": "true", "linger.ms": "0", "request.timeout.ms": "5000"}
+
+
+@pytest.fixture
+def site(tmp_path, centre):
+    """It stops before the centre, because a stop would otherwise wait for the mirror's transaction."""
+    with ThreadNode(tmp_path / "site", SITE) as node:
+        node.mirror_settings = MIRROR
+        yield node
+
+
+@pytest.fixture(params=mostly_exhaustive(["copying", "merging"]))
+def kind(request, site):
+    """Runs a test with both kinds of outgoing mirrors."""
+    if request.param == "merging":
+        site.mirror_settings = MERGING
+
+
+@pytest.fixture
+def centre(tmp_path):
+    with ThreadNode(tmp_path / "centre") as node:
+        yield node
+
+
+def forward(site, centre, name="up", letters="AB"):
+    """Returns when the centre has the topic, and the site knows it."""
+    if TOPIC not in site.services.metadata.image.topics_by_name:
+        site.create(TOPIC, letters, configs={"message.timestamp.after.max.ms": str(9 * DAY_MS)})
+    send_command(
+        site.client, CreateMirror(name, {**site.mirror_settings, "bootstrap.servers": centre.bootstrap}), Outcome
+    )
+    wait_until(lambda: [(each.end_offset, each.lag) for each in partitions(site, name)] == [(len(letters), 0)])
+
+
+def partitions(site, name="up", topic=TOPIC):
+    return [
+        each for found in describe_mirror(site.client, name).topics if found.name == topic for each in found.partitions
+    ]
+
+
+def numbers(site, topic=TOPIC):
+    return [(each.lag, each.lost_records) for each in partitions(site, topic=topic)]
+
+
+def configure(node, topic=TOPIC, **settings):
+    changes = {name.replace("_", "."): str(value) for name, value in settings.items()}
+    alter_configs(node.client, ResourceType.TOPIC, topic, Alterations(set=changes), validate_only=False)
+
+
+def is_empty(site, topic, index=0):
+    log = Log(site.client, (topic, index))
+    return log.start() == log.end()
+
+
+def stored_offsets(site):
+    return sorted(each.progress.offset for each in site.services.metadata.image.sent_offsets.get("up", {}).values())
+
+
+def wait_for_retention(site):
+    """Returns after a whole check of the retention, which a topic that no mirror sends shows."""
+    if "__witness" not in site.services.metadata.image.topics_by_name:
+        site.create("__witness", configs={"retention.ms": "1"})
+    for _ in range(2):
+        site.write("__witness", "A")
+        wait_until(lambda: is_empty(site, "__witness"))
+
+
+def findings(site):
+    return [each for each in site._run(site.services.health.findings()) if each.kind.startswith("mirror_")]
+
+
+def metric(site, name):
+    lines = mirror_families(site._run(read_mirrors(site.services)))
+    return [float(line.split()[-1]) for line in lines if line.startswith(f"{name}{{")]
+
+
+def restart(node):
+    node.stop()
+    node.start()
+
+
+def test_unsent_records_outlast_their_retention_and_a_restart_until_they_are_sent(site, centre, kind):
+    forward(site, centre)
+    assert metric(site, "kafka_mirror_bytes_total") > [0]
+    assert not describe_mirror(site.client, "up").skipped
+    configure(site, retention_ms=1)
+    wait_until(lambda: is_empty(site, TOPIC))
+    centre.stop()
+    site.write(TOPIC, "CDE")
+    site.create("later", "XY", configs={"retention.ms": "1"})
+    wait_until(
+        lambda: (
+            [each.progress.behind_since_ms for each in site.services.metadata.image.sent_offsets["up"].values()].count(
+                None
+            )
+            == 0
+        )
+    )
+    [before] = partitions(site)
+
+    restart(site)
+
+    wait_for_retention(site)
+    assert (site.read(TOPIC), site.read("later")) == ("CDE", "XY")
+    assert (numbers(site), numbers(site, "later")) == ([(3, 0)], [(2, 0)])
+    assert metric(site, "kafka_mirror_lag_records") == [2, 3]
+    assert partitions(site)[0].behind_ms >= before.behind_ms
+    centre.start()
+    wait_until(lambda: is_empty(site, TOPIC) and is_empty(site, "later"))
+    assert (centre.read(TOPIC), centre.read("later")) == ("ABCDE", "XY")
+    assert not findings(site)
+
+
+def test_loss_is_counted_at_once_and_warns_until_it_is_accepted(site, centre, kind):
+    forward(site, centre)
+    wait_until(lambda: stored_offsets(site) == [2])
+    centre.stop()
+    site.write(TOPIC, "CDE")
+    configure(site, retention_bytes=0)
+    wait_until(lambda: is_empty(site, TOPIC))
+    assert numbers(site) == [(0, 3)]
+    configure(site, retention_bytes=-1)
+
+    restart(site)
+
+    [finding] = wait_until(lambda: findings(site))
+    assert (finding.kind, finding.partitions, finding.is_advisory) == ("mirror_lost_records", ("readings-0",), False)
+    assert finding.command in "".join(health_families([finding], []))
+    assert metric(site, "kafka_mirror_lost_records") == [3]
+    assert not run([*finding.command.split()[1:], "-b", site.bootstrap])
+    assert not findings(site)
+    site.write(TOPIC, "F")
+    centre.start()
+    wait_until(lambda: stored_offsets(site) == [6])
+    assert (centre.read(TOPIC), numbers(site), findings(site)) == ("ABF", [(0, 3)], [])
+
+    centre.stop()
+    site.write(TOPIC, "G")
+    site.delete_before(TOPIC, 7)
+    assert numbers(site) == [(0, 4)]
+    assert [each.kind for each in findings(site)] == ["mirror_lost_records"]
+
+
+def test_refused_record_fails_health_until_the_command_of_the_status_skips_it(site, centre, kind):
+    forward(site, centre)
+    centre.stop()  # so that one batch has all records
+    site.write(TOPIC, "CDE")
+    site.write(TOPIC, "X", timestamp=NOW_MS + 3 * DAY_MS)
+    site.write(TOPIC, "FG")
+    centre.start()
+
+    wait_until(lambda: [(each.state, each.lag) for each in partitions(site)] == [("FAILED", 3)])
+    assert [(each.kind, each.partitions) for each in findings(site)] == [("mirror_failed", ("readings-0",))]
+    with pytest.raises(ClientError, match="has no record at offset 8"):
+        send_command(site.client, SkipRecords("up", TOPIC, 0, 8), Outcome)
+    [command] = re.findall("`millstream (.*)`", partitions(site)[0].reason)
+    assert command == "mirrors skip up readings:0 5"
+    assert not run([*shlex.split(command), "-b", site.bootstrap])
+
+    wait_until(lambda: centre.read(TOPIC) == "ABCDEFG")
+    assert (site.read(TOPIC), findings(site)) == ("ABCDEXFG", [])
+
+
+@pytest.mark.exhaustive
+def test_skip_leaves_out_only_refused_records(site, centre, kind):
+    forward(site, centre)
+    for letters in ("XY", "C", "Z", "D"):
+        site.write(TOPIC, letters, timestamp=NOW_MS + 3 * DAY_MS * (letters > "W"))
+    wait_until(lambda: findings(site))
+
+    send_command(site.client, SkipRecords("up", TOPIC, 0, 6), Outcome)
+
+    wait_until(lambda: centre.read(TOPIC) == "ABCD")
+
+
+@pytest.mark.exhaustive
+def test_expired_markers_and_older_deletions_are_no_loss(site, centre, kind):
+    site.create(TOPIC, "XY")
+    site.delete_before(TOPIC, 2)
+    site.commit(TOPIC, site.begin(TOPIC, "A"))
+    forward(site, centre, letters="XYA-")
+    configure(site, retention_ms=1)
+    wait_until(lambda: site.start_offset(TOPIC) == 4)
+
+    restart(site)
+
+    site.write(TOPIC, "B")
+    wait_until(lambda: stored_offsets(site) == [5])
+    assert (centre.read(TOPIC), numbers(site), findings(site)) == ("AB", [(0, 0)], [])
+
+
+@pytest.mark.exhaustive
+def test_loss_of_a_topic_that_was_never_sent_stays_counted_when_the_link_is_back(site, centre, kind):
+    forward(site, centre)
+    centre.stop()
+    site.create("later", "XYZ")
+    site.delete_before("later", 2)
+    assert numbers(site, "later") == [(1, 2)]
+
+    centre.start()
+
+    wait_until(lambda: stored_offsets(site) == [2, 3])
+    assert (centre.read("later"), numbers(site, "later")) == ("Z", [(0, 2)])
+    assert send_command(site.client, AcceptLoss("up"), Outcome).topics == ["later"]
+
+
+@pytest.mark.exhaustive
+def test_records_wait_for_the_slowest_mirror_until_it_is_deleted(site, centre, tmp_path):
+    with ThreadNode(tmp_path / "other") as other:
+        forward(site, other, "second")
+    forward(site, centre)
+    site.write(TOPIC, "C")
+    configure(site, retention_ms=1)
+    wait_until(lambda: stored_offsets(site) == [3])
+    wait_for_retention(site)
+    assert site.read(TOPIC).endswith("C")
+
+    send_command(site.client, DeleteMirror("second"), Outcome)
+
+    wait_until(lambda: is_empty(site, TOPIC))
+    assert list(site.services.metadata.image.sent_offsets) == ["up"]
+
+
+@pytest.mark.exhaustive
+def test_metadata_forget_deleted_and_excluded_topics(site, centre):
+    forward(site, centre)
+    site.create("later", "X")
+    wait_until(lambda: stored_offsets(site) == [1, 2])
+
+    delete_topics(site.client, ["later"])
+    wait_until(lambda: stored_offsets(site) == [2])
+    send_command(site.client, AlterMirror("up", {"topics.exclude": TOPIC}), Outcome)
+    wait_until(lambda: not site.services.metadata.image.sent_offsets)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("is_upgraded", [True, False])
+def test_leader_keeps_records_for_a_mirror_on_another_node(tmp_path, centre, is_upgraded):
+    controller, *brokers = controller_and_brokers(tmp_path)
+    if not is_upgraded:
+        controller.data.mkdir(parents=True)
+        write_first_features(OsFilesystem(), str(controller.data), {METADATA_VERSION: BASE_LEVEL})
+    for broker in brokers:
+        broker.settings |= SITE
+    with controller, brokers[0] as site, brokers[1]:
+        wait_until(lambda: len(site.client.brokers()) == 2)
+        site.create(TOPIC, partitions=2, replication_factor=1, configs={"retention.ms": "1"})
+        send_command(site.client, CreateMirror("up", {**MIRROR, "bootstrap.servers": centre.bootstrap}), Outcome)
+        centre.stop()
+        for index in (0, 1):
+            site.write(TOPIC, "AB", index)
+        site.create("__witness", partitions=2, replication_factor=1, configs={"retention.ms": "1"})
+        for index in (0, 1, 0, 1):
+            site.write("__witness", "A", index)
+            wait_until(lambda index=index: is_empty(site, "__witness", index))
+        assert [site.read(TOPIC, index) for index in (0, 1)] == ["AB", "AB"]
+        wait_until(lambda: [lag for broker in brokers for lag in metric(broker, "kafka_mirror_lag_records")] == [4])
+
+        centre.start()
+
+        wait_until(lambda: is_empty(site, TOPIC, 0) and is_empty(site, TOPIC, 1))
+        assert [centre.read(TOPIC, index) for index in (0, 1)] == ["AB", "AB"]
+        assert bool(stored_offsets(site)) == is_upgraded
