@@ -12,6 +12,7 @@ from types import CodeType, FunctionType, ModuleType
 
 from millstream.broker.extensions.admin.timings import Timings
 from millstream.broker.extensions.schemas.model_cache import ModelCache
+from millstream.broker.log import LogManager
 from millstream.broker.log.segments.log_segments import ReadPositions
 from millstream.broker.log.segments.newest_writes import NewestWrites, WriteMemory
 from millstream.broker.metadata import MetadataImage
@@ -86,5 +87,7 @@ def _referents(instance: object) -> list[object]:
     if isinstance(instance, MetadataImage):
         limited = id(instance.deleted_topic_names), id(instance.deleted_topic_ids)  # up to `DELETED_NAMES_MAX`
         return [each for each in referents if id(each) not in limited]
+    if isinstance(instance, LogManager):  # it shares that table of the image
+        return [each for each in vars(instance).values() if each is not instance.deleted_topic_ids]
     # The garbage collector omits keys that are strings.
     return [*referents, *instance] if isinstance(instance, dict) else referents
