@@ -14,7 +14,15 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from millstream.broker.client.dialing import dialer
-from millstream.broker.client.errors import ClientError, InvalidArgument, LoginRefused, NoBroker, TimedOut, Unreachable
+from millstream.broker.client.errors import (
+    ClientError,
+    HandshakeCut,
+    InvalidArgument,
+    LoginRefused,
+    NoBroker,
+    TimedOut,
+    Unreachable,
+)
 from millstream.broker.hosts import certificate_name, host_and_port
 from millstream.broker.platform.keepalive import keep_alive, limit_retransmissions
 from millstream.broker.platform.real_time import monotonic_s
@@ -255,7 +263,8 @@ def _encrypted(connected: socket.socket, context: ssl.SSLContext, address: Addre
         return context.wrap_socket(connected, server_hostname=certificate_name(address[0]))
     except OSError as error:
         reason = getattr(error, "verify_message", None) or getattr(error, "reason", None) or str(error)
-        raise ClientError(
+        is_answer = isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError | ssl.SSLSyscallError)
+        raise (ClientError if is_answer else HandshakeCut)(
             f"no encrypted connection to {_text(address)} ({reason}); check security.protocol and "
             "ssl.truststore.location"
         ) from None

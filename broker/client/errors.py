@@ -31,6 +31,10 @@ class LoginRefused(ClientError):
         self.code = code
 
 
+class HandshakeCut(ClientError):
+    """The TLS handshake got no answer. The link may be down, or the listener may have no TLS."""
+
+
 class Unreachable(ClientError):
     """The connection was lost before the response arrived. A retry may succeed."""
 

@@ -62,10 +62,14 @@ class ThreadNode:
             node = Node(BrokerConfig.from_properties(self.settings))
             self._run(node.start())
             running.callback(lambda: self._run(node.stop()))
-            self.services = node._services
+            self._node, self.services = node, node._services
             self.client = running.enter_context(connected(self.bootstrap))
             self._running = running.pop_all()
         return self
+
+    def set_up(self):
+        """Apply `setup.file`, as the process of a node does after its start."""
+        self._run(self._node.set_up())
 
     def stop(self):
         self._running.close()

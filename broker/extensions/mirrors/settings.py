@@ -204,6 +204,11 @@ class MirrorSettings:
         rest_s = min(timeout_s, STALLED_AFTER_ERROR_S) if problem else timeout_s + self.linger_ms / 1000
         return self.fetch_wait_max_ms / 1000 + rest_s
 
+    @property
+    def other_side(self) -> str:
+        """What messages call the other cluster."""
+        return "target" if self.mirror_direction == "out" else "source"
+
     def target_name(self, topic: str) -> str:
         """The name that the copy of this topic has."""
         return self.mirror_topic_prefix + topic
@@ -338,6 +343,10 @@ def _for_client(texts: Mapping[str, str]) -> dict[str, str]:
     return {name: text for name, text in texts.items() if name.startswith(_CONNECTION)}
 
 
+def is_secret(name: str) -> bool:
+    return _SECRET.search(name) is not None
+
+
 def shown(texts: Mapping[str, str]) -> dict[str, str]:
     """The settings for people, without secrets."""
-    return {name: HIDDEN if _SECRET.search(name) else text for name, text in texts.items()}
+    return {name: HIDDEN if is_secret(name) else text for name, text in texts.items()}

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Address, Connection
-from millstream.broker.client.errors import ClientError, NoBroker, TimedOut, Unreachable
+from millstream.broker.client.errors import ClientError, HandshakeCut, NoBroker, TimedOut, Unreachable
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.sync.absences import Absences
 from millstream.broker.platform.cores import run_on_any_core
@@ -26,6 +26,10 @@ ABSENT = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 # Brokers with this Metadata version (Kafka 2.4) report correct leader epochs during reassignments (KAFKA-9212).
 RELIABLE_EPOCHS_MIN_VERSION = 9
 STOPPING = "the mirror is stopping, or its settings were changed"
+
+
+class NoAnswer(KafkaError):
+    """The other cluster has not answered. That proves no mistake: the link may be down."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,6 +172,8 @@ async def ask_once(name: str, settings: MirrorSettings, work: Callable[[Client],
     source = Source(name, settings)
     try:
         return await source.ask(work)
+    except (Unreachable, HandshakeCut) as error:
+        raise NoAnswer(ErrorCode.INVALID_REQUEST, connection_problem(error, settings)) from None
     except (ClientError, KafkaError, ProtocolError, OSError) as error:
         raise KafkaError(ErrorCode.INVALID_REQUEST, connection_problem(error, settings)) from None
     finally:
@@ -200,8 +206,8 @@ def read_metadata(client: Client, settings: MirrorSettings, topics: list[str] | 
 
 
 def connection_problem(error: BaseException, settings: MirrorSettings) -> str:
-    """A sentence for the user about a failed request to the source, with its address."""
+    """A sentence for the user about a failed request to the other cluster, with its address."""
     servers = ",".join(settings.bootstrap_servers)
     if isinstance(error, KafkaError):
-        return f"the source at {servers} refuses a request: {error}"
-    return f"the source at {servers} cannot be read: {error}"
+        return f"the {settings.other_side} at {servers} refuses a request: {error}"
+    return f"the {settings.other_side} at {servers} cannot be read: {error}"

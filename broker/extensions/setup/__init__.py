@@ -1,8 +1,8 @@
-"""The set-up file: topics, settings of groups, schemas, users, ACLs, quotas and first records in one YAML file.
+"""The set-up file: topics, settings of groups, schemas, mirrors, users, ACLs, quotas and first records, in YAML.
 
 It works with any Kafka-compatible cluster, through `client/`. Nothing of this package is imported without such a file.
 
-    yaml_tree  →  reader  →  description  →  applying  →  topics, new_topics, subjects, first_records, access
+    yaml_tree  →  reader  →  description  →  applying  →  topics, new_topics, subjects, first_records, mirrors, access
                                          →  pruning
 """
 

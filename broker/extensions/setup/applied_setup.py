@@ -10,6 +10,7 @@
 | topic or group, NAME, setting, KEY | the value |
 | schema, SUBJECT | a digest of the schema and of those that it refers to |
 | schema, SUBJECT, compatibility | the level |
+| mirror, NAME, setting, KEY | the value, or its hash if it is a secret |
 | user, NAME | the mechanisms, and the password, hashed as for SCRAM |
 | acl, its fields | empty |
 | quota, KEY, the entity | the value |
@@ -38,6 +39,7 @@ from millstream.broker.client.quotas import Entity
 from millstream.broker.client.users import ITERATIONS_DEFAULT
 from millstream.broker.config import BrokerConfig, effective_topic_configs
 from millstream.broker.config.node_settings import SETUP_FILE
+from millstream.broker.extensions.mirrors.settings import is_secret
 from millstream.broker.extensions.setup.description import RecordsFile, Setting, Setup, SetupError, Subject, Topic
 from millstream.broker.metadata import (
     SCHEMAS,
@@ -97,7 +99,7 @@ class AppliedSetup:
         self._changed = {key for key, value in self._wanted.items() if self._applied.get(key) != value}
 
     def changes(self, image: MetadataImage) -> Setup:
-        """The part of the set-up that has changed. A missing topic with a changed entry is in it with all entries."""
+        """The part of the set-up that has changed. A missing topic or mirror with a change is in it as a whole."""
         setup, changed = self._setup, self._changed
         named = {key[:2] for key in changed}
         topics = {
@@ -117,7 +119,14 @@ class AppliedSetup:
         }
         users = {name: user for name, user in setup.users.items() if ("user", name) in changed}
         acls = {acl: place for acl, place in setup.acls.items() if _acl_key(acl) in changed}
-        return Setup(topics, groups, self._schema_changes(topics), users, acls, quotas)
+        mirrors = {
+            name: replace(mirror, settings=self._changed_settings("mirror", name, mirror.settings))
+            if name in image.mirrors
+            else mirror
+            for name, mirror in setup.mirrors.items()
+            if ("mirror", name) in named
+        }
+        return Setup(topics, groups, self._schema_changes(topics), users, acls, quotas, mirrors)
 
     def store(self, *, without_records: Collection[str]) -> None:
         """Note that the changes are applied, except for the seed data of these topics."""
@@ -216,11 +225,17 @@ def _entries(setup: Setup, salt: bytes) -> Iterator[tuple[Key, str]]:
         if subject.compatibility is not None:
             yield ("schema", name, "compatibility"), subject.compatibility
     for name, user in setup.users.items():
-        hashed = hashlib.pbkdf2_hmac("sha256", user.password.encode(), salt + name.encode(), ITERATIONS_DEFAULT)
-        yield ("user", name), " ".join([*sorted(user.mechanisms), hashed.hex()])
+        yield ("user", name), " ".join([*sorted(user.mechanisms), _hashed(user.password, salt + name.encode())])
+    for name, mirror in setup.mirrors.items():
+        for key, text in mirror.texts.items():
+            yield ("mirror", name, "setting", key), _hashed(text, salt + name.encode()) if is_secret(key) else text
     yield from ((_acl_key(acl), "") for acl in setup.acls)
     for entity, quota in setup.quotas.items():
         yield from ((_quota_key(entity, key), str(value)) for key, value in quota.values.items())
+
+
+def _hashed(secret: str, salt: bytes) -> str:
+    return hashlib.pbkdf2_hmac("sha256", secret.encode(), salt, ITERATIONS_DEFAULT).hex()
 
 
 def _digest_of_records(file: RecordsFile) -> str:

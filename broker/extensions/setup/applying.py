@@ -19,6 +19,7 @@ from millstream.broker.client.users import is_password
 from millstream.broker.extensions.setup.access import PasswordCheck, plan_acls, plan_quotas, plan_users
 from millstream.broker.extensions.setup.description import Setup
 from millstream.broker.extensions.setup.first_records import FirstRecords
+from millstream.broker.extensions.setup.mirrors import plan_mirrors
 from millstream.broker.extensions.setup.plan import Change, Outcome, Plan, Step
 from millstream.broker.extensions.setup.subjects import Subjects
 from millstream.broker.extensions.setup.topics import plan_groups, plan_topics, wait_for_topics
@@ -31,12 +32,20 @@ COMPARE_INTERVAL_S = 0.05
 def plan_setup(setup: Setup, bootstrap: Bootstrap, *, registry: str | None = None) -> Outcome:
     """What `apply_setup` would do. It raises the same errors, and changes nothing."""
     with closing(Client(bootstrap)) as client:
-        return plan_with(setup, client, _registry(setup, client, registry), matches=partial(is_password, client))
+        matches = partial(is_password, client)
+        return plan_with(setup, client, _registry(setup, client, registry), matches=matches, checks_mirrors=True)
 
 
-def plan_with(setup: Setup, client: Client, registry: RegistryClient | None, *, matches: PasswordCheck) -> Outcome:
+def plan_with(
+    setup: Setup,
+    client: Client,
+    registry: RegistryClient | None,
+    *,
+    matches: PasswordCheck,
+    checks_mirrors: bool = False,
+) -> Outcome:
     """What `apply_with` would do."""
-    plan = _comparison(setup, client, registry, matches)()
+    plan = _comparison(setup, client, registry, matches, checks_mirrors)()
     changes = [step.change for step in plan.steps if step.is_difference]
     return Outcome(changes, plan.conflicts, plan.notes, plan.warnings)
 
@@ -53,9 +62,8 @@ def apply_setup(
     `registry` is the URL of the schema registry. `on_change` is called after each change.
     Raises SetupError for a mistake in the set-up, and ClientError or KafkaError if the cluster fails."""
     with closing(Client(bootstrap)) as client:
-        return apply_with(
-            setup, client, _registry(setup, client, registry), on_change=on_change, matches=partial(is_password, client)
-        )
+        schemas, matches = _registry(setup, client, registry), partial(is_password, client)
+        return apply_with(setup, client, schemas, on_change=on_change, matches=matches, checks_mirrors=True)
 
 
 def apply_with(
@@ -65,9 +73,12 @@ def apply_with(
     *,
     on_change: Callable[[Change], None],
     matches: PasswordCheck,
+    checks_mirrors: bool = False,
 ) -> Outcome:
-    """`apply_setup` for a caller that has its own clients, and its own way to compare passwords."""
-    compare = _comparison(setup, client, registry, matches)
+    """`apply_setup` for a caller that has its own clients, and its own way to compare passwords.
+
+    Only with `checks_mirrors` does the result depend on the other clusters of mirrors. A node's start must not."""
+    compare = _comparison(setup, client, registry, matches, checks_mirrors)
     plan = compare()
     outcome = Outcome(notes=plan.notes, warnings=plan.warnings)
     tried: set[Change] = set()
@@ -126,7 +137,7 @@ def _registry(setup: Setup, client: Client, url: str | None) -> RegistryClient |
 
 
 def _comparison(
-    setup: Setup, client: Client, registry: RegistryClient | None, matches: PasswordCheck
+    setup: Setup, client: Client, registry: RegistryClient | None, matches: PasswordCheck, checks_mirrors: bool
 ) -> Callable[[], Plan]:
     subjects = Subjects(setup.schemas, registry)
     records = FirstRecords(client, subjects)
@@ -139,6 +150,7 @@ def _comparison(
         subjects.plan(plan)
         for topic in setup.topics.values():
             records.plan(plan, topic, states[topic.name])
+        plan_mirrors(plan, client, setup.mirrors, checks_now=checks_mirrors)
         plan_quotas(plan, client, setup.quotas)
         plan_users(plan, client, setup.users, matches)
         plan_acls(plan, client, setup.acls)

@@ -123,6 +123,19 @@ class Quota:
 
 
 @dataclass(frozen=True, slots=True)
+class Mirror:
+    """`settings` also have those for which the file has keys of their own, such as `to`. They can have passwords."""
+
+    place: Place
+    name: str
+    settings: Mapping[str, Setting] = field(repr=False)
+
+    @property
+    def texts(self) -> dict[str, str]:
+        return {key: each.value for key, each in self.settings.items()}
+
+
+@dataclass(frozen=True, slots=True)
 class Setup:
     """Everything that a set-up asks for. `Setup()` asks for nothing. A subject comes after those that it refers to."""
 
@@ -132,6 +145,7 @@ class Setup:
     users: Mapping[str, User] = field(default_factory=dict)
     acls: Mapping[Acl, Place] = field(default_factory=dict)
     quotas: Mapping[Entity, Quota] = field(default_factory=dict)
+    mirrors: Mapping[str, Mirror] = field(default_factory=dict)
 
     def with_replicas_max(self, limit: int | None) -> Setup:
         """This set-up with at most `limit` replicas of each topic. None is no limit."""
@@ -150,4 +164,5 @@ class Setup:
             {**self.users, **other.users},
             {**self.acls, **other.acls},
             {**self.quotas, **other.quotas},
+            {**self.mirrors, **other.mirrors},
         )

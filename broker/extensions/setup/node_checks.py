@@ -16,6 +16,7 @@ from millstream.broker.client.registry import RegistryClient
 from millstream.broker.config import BrokerConfig, ConfigError, effective_topic_configs, validate_topic_configs
 from millstream.broker.config.group_configs import check_group_changes, group_definition
 from millstream.broker.controller.client_quotas import check_quota, read_entity
+from millstream.broker.extensions.mirrors.settings import parse_settings, require_named_token
 from millstream.broker.extensions.schemas.parsing import supported_types
 from millstream.broker.extensions.setup import Setup, SetupError, read_setup, topics_from_variable
 from millstream.broker.extensions.setup.description import Group, Place, Quota, Setting, Subject, Topic
@@ -61,6 +62,9 @@ def checked_setup(config: BrokerConfig, *, metadata: MetadataImage | None, broke
         _check_group(group, in_force)
     for quota in setup.quotas.values():
         _check_quota(quota)
+    for mirror in setup.mirrors.values():
+        with _at(mirror.place, mirror.settings):
+            require_named_token(parse_settings(mirror.texts), config)
     subjects = _checked_subjects(setup.schemas)
     warnings: list[str] = []
     for topic in setup.topics.values():

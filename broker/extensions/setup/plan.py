@@ -28,7 +28,7 @@ _MISTAKES = frozenset(
 class Change:
     """One change to a cluster.
 
-    `action` is create, alter, write or delete. `kind` is topic, group, schema, records, quota, user or acl."""
+    `action` is create, alter, write or delete. `kind` is topic, group, schema, records, mirror, quota, user or acl."""
 
     action: str
     kind: str

@@ -16,11 +16,14 @@ from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
 from millstream.broker.client.registry import LEVELS
 from millstream.broker.client.schema_files import SCHEMA_TYPES, schema_request
+from millstream.broker.config import ConfigError
+from millstream.broker.extensions.mirrors.settings import DEFINITIONS, is_secret, require_known
 from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.extensions.setup.description import (
     AS_WRITTEN,
     Count,
     Group,
+    Mirror,
     Place,
     Quota,
     RecordsFile,
@@ -47,6 +50,7 @@ from millstream.broker.security import (
     host_problem,
     word_of,
 )
+from millstream.broker.security.client_config import portable_settings
 from millstream.broker.text_files import read_text_file
 
 PARTITIONS_MAX = 2**31 - 1
@@ -59,7 +63,17 @@ DEFAULT_ENTITY = "<default>"
 VARIABLE_SIMILARITY_MIN = 0.95
 
 _TOPIC_KEYS = ("partitions", "replicas", "settings", "records")
-_SECTIONS = ("topics", "groups", "schemas", "users", "acls", "quotas")
+_SECTIONS = ("topics", "groups", "schemas", "users", "acls", "quotas", "mirrors")
+# The keys of a mirror that stand for one setting, like the options of `millstream mirrors create`.
+_MIRROR_KEYS = {
+    "to": "bootstrap.servers",
+    "from": "bootstrap.servers",
+    "merge": "mirror.merge",
+    "topics": "topics.include",
+    "prefix": "mirror.topic.prefix",
+    "records": "mirror.start.records",
+    "schema_registry": "schema.registry.url",
+}
 # The names that other tools use for our keys, in lower case and without punctuation. They feed "did you mean" hints.
 _OTHER_NAMES = {
     "config": "settings",
@@ -69,6 +83,9 @@ _OTHER_NAMES = {
     "messages": "records",
     "principal": "allow",
     "clientid": "client",
+    "set": "settings",
+    "source": "from",
+    "target": "to",
 }
 _VARIABLE = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
 _RESOURCES = {"topics": Resource.TOPIC, "groups": Resource.GROUP, "transactional_ids": Resource.TRANSACTIONAL_ID}
@@ -83,7 +100,8 @@ def read_setup(path: str | os.PathLike[str], environment: Mapping[str, str] = os
     # Ignore keys that begin with x-. As in compose files, they only hold YAML anchors.
     own = {key: node for key, node in root.entries().items() if not key.startswith("x-")}
     given = Node(root.place, root.name, own).fields(_SECTIONS)
-    topics, groups, schemas, users, acls, quotas = (given.get(key, Node(root.place, key, None)) for key in _SECTIONS)
+    sections = (given.get(key, Node(root.place, key, None)) for key in _SECTIONS)
+    topics, groups, schemas, users, acls, quotas, mirrors = sections
     setup = Setup(
         topics={node.name: _topic(node) for node in _named(topics)},
         groups={node.name: _group(node) for node in _named(groups)},
@@ -91,6 +109,7 @@ def read_setup(path: str | os.PathLike[str], environment: Mapping[str, str] = os
         users={node.name: _user(node, environment) for node in _named(users)},
         acls=_acls(acls),
         quotas=_quotas(quotas),
+        mirrors={node.name: _mirror(node, environment) for node in _named(mirrors)},
     )
     return replace(setup, topics=with_checked_subjects(setup, schemas.entries()))
 
@@ -151,7 +170,7 @@ def _group(node: Node) -> Group:
 
 
 def _with_settings(node: Node, keys: tuple[str, ...]) -> Mapping[str, Node]:
-    """The fields of a topic or group. Raises SetupError with specific advice for common indentation mistakes."""
+    """The fields of a topic, group or mirror. Raises SetupError with advice for common indentation mistakes."""
     has_setting = isinstance(node.value, dict) and any("." in key for key in node.value)
     if node.name in keys and (isinstance(node.value, str) or has_setting):
         raise node.mistake(f"{node.name} belongs to the entry above it: indent it further")
@@ -162,14 +181,15 @@ def _with_settings(node: Node, keys: tuple[str, ...]) -> Mapping[str, Node]:
 
 
 def _settings(node: Node | None) -> dict[str, Setting]:
-    """Read the settings of a topic or group. A list becomes Kafka's list with commas."""
-    settings = {}
-    for entry in _named(node) if node else ():
-        items = entry.value if isinstance(entry.value, list) else [entry]
-        settings[entry.name] = Setting(entry.place, plain_duration(entry.name, ",".join(item.text() for item in items)))
-        for item in items:
-            check_variables(item)
-    return settings
+    return {entry.name: _setting(entry) for entry in _named(node)} if node else {}
+
+
+def _setting(node: Node) -> Setting:
+    """A list becomes Kafka's list with commas."""
+    items = node.value if isinstance(node.value, list) else [node]
+    for item in items:
+        check_variables(item)
+    return Setting(node.place, plain_duration(node.name, ",".join(item.text() for item in items)))
 
 
 def _records(node: Node) -> RecordsFile:
@@ -224,6 +244,41 @@ def _subject(node: Node) -> Subject:
         advice = "List its `references` here. Register metadata and rules with `millstream schemas create`"
         raise given["file"].mistake(f"{path} has more than a schema. {advice}")
     return Subject(node.place, node.name, request["schemaType"], request["schema"], level, references)
+
+
+# --- mirrors -------------------------------------------------------------------------------------------------------
+
+
+def _mirror(node: Node, environment: Mapping[str, str]) -> Mirror:
+    given = _with_settings(node, (*_MIRROR_KEYS, "command_config", "settings"))
+    if ("to" in given) == ("from" in given):
+        raise node.mistake("a mirror needs either `to` or `from`, with the address of the other cluster")
+    for key, needed in (("merge", "to"), ("records", "from")):
+        if key in given and needed not in given:
+            raise given[key].mistake(f"{key} needs `{needed}`")
+    own = {_MIRROR_KEYS[key]: _setting(each) for key, each in given.items() if key in _MIRROR_KEYS}
+    own["mirror.direction"] = Setting(node.place, "out" if "to" in given else "in")
+    if "merge" in given:
+        own["mirror.merge"] = Setting(given["merge"].place, given["merge"].word(("true", "false")))
+    settings = _client_settings(given["command_config"]) if "command_config" in given else {}
+    for name, entry in given["settings"].entries().items() if "settings" in given else ():
+        try:
+            require_known(name)
+        except ConfigError:  # as for a user, the key may be a part of a password
+            raise entry.mistake(f"a mirror has no such setting{suggestion(name, DEFINITIONS)}") from None
+        if name in own:
+            raise entry.mistake(f"{name} follows from the keys of the mirror: remove it here")
+        settings[name] = Setting(entry.place, _password(entry, environment)) if is_secret(name) else _setting(entry)
+    return Mirror(node.place, node.name, own | settings)
+
+
+def _client_settings(node: Node) -> dict[str, Setting]:
+    try:
+        return {name: Setting(node.place, text) for name, text in portable_settings(_path(node)).items()}
+    except SetupError:
+        raise
+    except ConfigError as error:
+        raise node.mistake(str(error)) from None
 
 
 # --- users, ACLs and quotas ----------------------------------------------------------------------------------------

@@ -24,7 +24,7 @@ SUMMARIES: Mapping[str, str] = {
     "consume": "Read a topic and print one line for each record.",
     "offsets": "Show the earliest and the end offset of partitions, or the offset at a given time.",
     "bench": "Measure the throughput and latency of a Kafka-compatible broker, and check for lost records.",
-    "apply": "Create the topics, settings, schemas, users and seed data of a set-up file.",
+    "apply": "Create the topics, settings, schemas, mirrors, users and seed data of a set-up file.",
     "topics": "List, create, describe, alter, empty and delete topics.",
     "records": "Delete records up to an offset or a time.",
     "configs": "List, describe and alter the configuration of topics, brokers, groups and loggers.",

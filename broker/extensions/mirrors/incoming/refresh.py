@@ -17,6 +17,7 @@ from millstream.broker.controller.mirrors import TOPICS_MAX, AddMirroredTopics, 
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.task_failures import note_failure, note_success, raise_if_stopping
 from millstream.broker.event_loop.tasks import TaskKind, start_task
+from millstream.broker.extensions.mirrors.first_contact import adopt_cluster
 from millstream.broker.extensions.mirrors.incoming.link import Link, require_same_cluster
 from millstream.broker.extensions.mirrors.incoming.origins import FROM_HERE, find_own
 from millstream.broker.extensions.mirrors.incoming.partition_states import CREATED_AGAIN, DELETED, Report
@@ -106,6 +107,9 @@ class Refresher:
         """Run one refresh. Raises ClientError or KafkaError."""
         link, image = self._link, self._services.metadata.image
         metadata = await link.source.metadata()
+        if metadata.cluster_id and not link.mirror.source_cluster_id:
+            await adopt_cluster(self._services, link.mirror, link.settings, metadata.cluster_id, self._report)
+            return
         try:
             require_same_cluster(link.mirror, metadata)
         except ClientError as error:

@@ -38,6 +38,7 @@ from millstream.broker.controller.mirrors import Change, settings_checksum
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.mirrors.daemon_thread import in_daemon_thread
+from millstream.broker.extensions.mirrors.first_contact import adopt_cluster, require_other_cluster
 from millstream.broker.extensions.mirrors.outgoing.backlog import Backlog, Waiting
 from millstream.broker.extensions.mirrors.outgoing.groups import GroupRefresher, copy_all_but_topics
 from millstream.broker.extensions.mirrors.outgoing.merging import MergingSession
@@ -64,6 +65,8 @@ logger = logging.getLogger(__name__)
 
 FIRST_RETRY_S = 0.5
 STOP_TIMEOUT_S = 5.0
+# How long the checks at the target's first answer may take.
+ADOPTION_S_MAX = 120.0
 # A partition that was complete less than this long ago does not count as behind, because a fetch may wait that long for
 # new records.
 PROMPT_S = 2.0
@@ -80,6 +83,7 @@ class Outgoing:
         memory: MirrorMemory,
         change: Callable[[Change], Awaitable[object]],
     ) -> None:
+        self._change, self._loop = change, asyncio.get_running_loop()
         self._mirror = mirror
         self._settings = settings
         self._services = services
@@ -276,10 +280,21 @@ class Outgoing:
             former=self._former,
         )
         try:
-            self._session.run(self._refreshed, self._groups.offer)
+            if self._may_send_to(target):
+                self._session.run(self._refreshed, self._groups.offer)
         finally:
             own.close()
             target.close()
+
+    def _may_send_to(self, target: Client) -> bool:
+        """False if the target has answered for the first time, and the mirror restarts with its id."""
+        cluster_id = target.retry(lambda: target.metadata([])).cluster_id or ""
+        require_other_cluster(self._services, self._settings, cluster_id)
+        if self._mirror.source_cluster_id or not cluster_id:
+            return True
+        adoption = adopt_cluster(self._services, self._mirror, self._settings, cluster_id, self._change)
+        asyncio.run_coroutine_threadsafe(adoption, self._loop).result(ADOPTION_S_MAX)  # noqa: TID251
+        return False
 
     def _refreshed(self, skipped: list[Skipped]) -> None:
         assert self._session is not None

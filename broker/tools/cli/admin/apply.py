@@ -31,7 +31,7 @@ def apply(
     schema_registry: SchemaRegistry = None,
     as_json: Json = False,
 ) -> None:
-    """Create the topics, settings, schemas, users and seed data of a set-up file.
+    """Create the topics, settings, schemas, mirrors, users and seed data of a set-up file.
 
     It prints one line for each change, and a second run changes nothing. If a user of the file has ACLs or quotas that
     the file lacks, it lists them, and the exit code is 3. It never deletes topics or records.

@@ -285,7 +285,10 @@ def test_example_of_the_guide_is_valid(read):
     for name in ("orders.txt", "order.avsc", "prices.json"):
         Path(name).touch()
 
-    setups = [read(text, ALICE_PASSWORD="x") for text in re.findall(r"```yaml\n(.*?)```", guide, re.DOTALL)]
+    setups = [
+        read(text, ALICE_PASSWORD="x", CENTRE_PASSWORD="y")
+        for text in re.findall(r"```yaml\n(.*?)```", guide, re.DOTALL)
+    ]
 
     used = {section for section in Setup.__slots__ for setup in setups if getattr(setup, section)}
     assert used == set(Setup.__slots__) - {"warnings"}

@@ -1,0 +1,61 @@
+"""What a mirror checks about the other cluster before it copies.
+
+A mirror can be created while that cluster does not answer. It then has no `source_cluster_id`, and the node that runs
+it makes the checks at the first answer. It copies nothing until they pass.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from millstream.broker.controller.mirrors import Change, SetMirror
+from millstream.broker.extensions.mirrors.settings import NO_REGISTRY, MirrorSettings
+from millstream.broker.extensions.mirrors.sync.registries import (
+    require_free_ids,
+    require_registry,
+    require_registry_choice,
+)
+from millstream.broker.handler_support import Services
+from millstream.broker.metadata import Mirror
+from millstream.protocol import ErrorCode, KafkaError
+
+
+def require_other_cluster(services: Services, settings: MirrorSettings, cluster_id: str) -> None:
+    if cluster_id and cluster_id == services.cluster_id:
+        servers = ",".join(settings.bootstrap_servers)
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            f"{servers} is this cluster itself. Give that of the {settings.other_side}",
+        )
+
+
+async def check_own_registry(services: Services, name: str, settings: MirrorSettings) -> None:
+    """The part of `check_other_cluster` that needs no answer. Raises KafkaError."""
+    if services.config.schema_registry_enable:
+        await require_registry_choice(services, name, settings, "Add")
+    elif settings.schema_registry_url:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, NO_REGISTRY)
+
+
+async def check_other_cluster(services: Services, name: str, settings: MirrorSettings, cluster_id: str) -> None:
+    """Raises KafkaError or ClientError if a new mirror must not copy from or to the cluster that has answered."""
+    require_other_cluster(services, settings, cluster_id)
+    await require_registry(services, settings)
+    await require_registry_choice(services, name, settings, "Add")
+    await require_free_ids(services, settings)
+
+
+async def adopt_cluster(
+    services: Services,
+    mirror: Mirror,
+    settings: MirrorSettings,
+    cluster_id: str,
+    change: Callable[[Change], Awaitable[object]],
+) -> None:
+    """Check the cluster that has answered first, and store its id. That restarts the mirror on all nodes.
+
+    Raises KafkaError or ClientError."""
+    await check_other_cluster(services, mirror.name, settings, cluster_id)
+    current = services.metadata.image.mirrors.get(mirror.name)
+    if current is not None and current.settings == mirror.settings and not current.source_cluster_id:
+        await change(SetMirror(mirror.name, cluster_id, dict(mirror.settings), is_new=False))
