@@ -26,6 +26,9 @@ def main() -> int:
             from millstream.diagnostics_signal import block_diagnostics
 
             block_diagnostics()
+        from millstream.broker.platform.complete_writes import complete_standard_streams
+
+        complete_standard_streams()
         if sys.argv[1:2] == ["health"]:  # health checks run often, so try a fast path with few imports
             from millstream.broker.tools.cli.health import check_quickly
 

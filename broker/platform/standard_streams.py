@@ -9,12 +9,13 @@ from __future__ import annotations
 import atexit
 import io
 import os
-import select
 import stat
 import sys
 import threading
 from contextlib import suppress
 from typing import Any
+
+from millstream.broker.platform.complete_writes import write_all
 
 QUEUED_BYTES_MAX = 1024 * 1024
 # How long a process that ends waits for the reader of a stream.
@@ -68,20 +69,13 @@ class QueuedWriter(io.RawIOBase):
             # One write for each line, so that the lines of several processes do not mix.
             for data in taken:
                 with suppress(OSError):  # the reader has closed the pipe
-                    self._write_all(data)
+                    write_all(self._descriptor, data)
             with self._changed:
                 self._queued_bytes -= sum(map(len, taken))
                 if dropped := self._dropped_lines:
                     self._dropped_lines = 0
                     self._enqueue(b"millstream: %d lines are missing here, because nothing read them\n" % dropped)
                 self._changed.notify_all()
-
-    def _write_all(self, data: bytes) -> None:
-        while data:
-            try:
-                data = data[os.write(self._descriptor, data) :]
-            except BlockingIOError:  # the parent process has made the pipe non-blocking
-                select.select([], [self._descriptor], [])
 
 
 def queue_standard_streams() -> None:

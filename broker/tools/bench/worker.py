@@ -16,6 +16,7 @@ from statistics import fmean
 from typing import Protocol
 
 from millstream.broker.client.errors import ClientError
+from millstream.broker.platform.complete_writes import complete_standard_streams
 from millstream.broker.platform.descriptors import raise_descriptor_limit
 from millstream.broker.tools.bench.cluster import connector
 from millstream.broker.tools.bench.consume_loop import ConsumeConnection, ConsumeLoop
@@ -47,6 +48,7 @@ class Runner(Protocol):
 
 
 def main() -> int:
+    complete_standard_streams()
     raise_descriptor_limit()
     spec = WorkerSpec.from_json(sys.stdin.readline())
     try:
