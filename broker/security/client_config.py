@@ -10,6 +10,7 @@ import logging
 import os
 import re
 import ssl
+import stat
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
@@ -46,9 +47,14 @@ logger = logging.getLogger(__name__)
 
 _OF_CONNECTION = ("security.protocol", "sasl.", "ssl.")
 _KEY, _CHAIN = "ssl.keystore.key", "ssl.keystore.certificate.chain"
+_AUTHORITIES = "ssl.ca.location"
+# As the value of that setting, this word stands for the authorities of the system.
+_PROBE = "probe"
+# In a directory of authorities, OpenSSL trusts only the files that `openssl rehash` has named.
+_HASHED_NAME = re.compile(r"[0-9a-f]{8}\.\d+")
 _LIBRDKAFKA_KEYS = {
     "sasl.mechanisms": "sasl.mechanism",
-    "ssl.ca.location": "ssl.truststore.location",
+    _AUTHORITIES: "ssl.truststore.location",
     "ssl.ca.pem": "ssl.truststore.certificates",
     "ssl.key.pem": _KEY,
     "ssl.certificate.pem": _CHAIN,
@@ -64,7 +70,10 @@ _SAME_IN_LIBRDKAFKA = (
 # Without these settings of librdkafka, a client would be another user, or trust other servers.
 _UNSUPPORTED_WITH_TLS = ("ssl.crl.location", "ssl.engine.location")
 _UNSUPPORTED_WITH_KERBEROS = ("sasl.kerberos.keytab", "sasl.kerberos.principal")
-_LOGINS_AND_STORES = ("sasl.jaas.config", "sasl.username", "ssl.keystore.", "ssl.truststore.", *_LIBRDKAFKA_FILES)
+_LOGINS_AND_STORES = (
+    "sasl.jaas.config", "sasl.username", "ssl.keystore.location", _KEY, _CHAIN, *_LIBRDKAFKA_FILES,
+    "ssl.truststore.location", "ssl.truststore.certificates",
+)  # fmt: skip
 _SYSTEM_PROPERTY = re.compile(r"\$\{.*\}")
 
 
@@ -202,7 +211,9 @@ def client_settings(
     given = {**found, **(overrides or {})}
     # Like Kafka, ignore the blanks around a value.
     settings = {_LIBRDKAFKA_KEYS.get(key, key): _filled(given, key, origin).strip() for key in given}
-    if "security.protocol" not in settings and any(v and k.startswith(_LOGINS_AND_STORES) for k, v in settings.items()):
+    if _AUTHORITIES in given and settings["ssl.truststore.location"] == _PROBE:
+        del settings["ssl.truststore.location"]
+    if "security.protocol" not in settings and any(map(settings.get, _LOGINS_AND_STORES)):
         sentence = f"{origin} has no security.protocol, so connections have no login and no TLS"
         if not like_kafka:
             raise ConfigError(f"{sentence}: set it to one of {', '.join(SECURITY_PROTOCOLS)}", key=None)
@@ -213,6 +224,8 @@ def client_settings(
     if protocol.endswith("SSL"):
         _refuse(settings, _UNSUPPORTED_WITH_TLS, origin, "remove it")
         _read_own_certificate(settings, origin)
+        if _AUTHORITIES in given and not settings.get("ssl.truststore.certificates"):
+            _read_authorities(settings)
     if protocol.startswith("SASL_") and not settings.keys() & {"sasl.jaas.config", "sasl.username", "sasl.password"}:
         settings |= _login_in_jaas_file(settings.get("sasl.mechanism", "GSSAPI"))
     return settings
@@ -257,6 +270,24 @@ def _read_own_certificate(settings: dict[str, str], origin: str) -> None:
     if bool(settings.get(_KEY)) != bool(settings.get(_CHAIN)) and not settings.get("ssl.keystore.location"):
         key = "ssl.certificate.location" if settings.get(_KEY) else "ssl.key.location"
         raise ConfigError(f"{origin}: a certificate needs its key: set {key} or {_LIBRDKAFKA_FILES[key]}", key=None)
+
+
+def _read_authorities(settings: dict[str, str]) -> None:
+    """Replace a directory in librdkafka's setting with its certificates. Errors name that setting, and not Kafka's."""
+    if not (location := settings.get("ssl.truststore.location")):
+        return
+    try:
+        if not stat.S_ISDIR(os.stat(location).st_mode):
+            return
+        # A link stays behind when its certificate is removed.
+        files = [each for each in Path(location).iterdir() if _HASHED_NAME.fullmatch(each.name) and each.is_file()]
+        certificates = "\n".join(each.read_text("latin-1") for each in sorted(files))
+    except OSError as error:
+        raise ConfigError(f"{_AUTHORITIES}: {error.filename} cannot be read: {error.strerror}", key=None) from None
+    if not certificates:
+        raise ConfigError(f"{_AUTHORITIES}: {location} has no certificates: run `openssl rehash {location}`", key=None)
+    del settings["ssl.truststore.location"]
+    settings["ssl.truststore.certificates"] = certificates
 
 
 def _login_module(settings: dict[str, str]) -> LoginModule | None:

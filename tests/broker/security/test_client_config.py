@@ -78,6 +78,7 @@ def test_file_of_librdkafka_keeps_its_certificate(tmp_path, form):
         ("security.protocol=ssl\nssl.certificate.pem=text", "set ssl.key.location"),
         ("security.protocol=ssl\nssl.keystore.key=text", "set ssl.certificate.location"),
         ("security.protocol=ssl\nssl.key.location=missing.key", "missing.key cannot be read"),
+        ("security.protocol=ssl\nssl.ca.location=missing.pem", "ssl.ca.location: missing.pem cannot be read"),
         ("security.protocol=ssl\nssl.crl.location=revoked.pem", "ssl.crl.location is not supported"),
         ("security.protocol=sasl_plaintext\nsasl.kerberos.keytab=a", "sasl.kerberos.keytab is not supported"),
     ],
@@ -94,6 +95,8 @@ def test_file_is_refused_when_its_login_would_be_dropped(tmp_path, lines, reason
     [
         f"security.protocol=PLAINTEXT\n{LOGIN}\nssl.key.location=missing.key\nssl.crl.location=revoked.pem",
         "ssl.endpoint.identification.algorithm=https\nsasl.jaas.config=\nlinger.ms=5",
+        "ssl.truststore.type=PEM\nssl.keystore.type=PKCS12\nssl.truststore.password=changeit\nssl.keystore.location=",
+        "ssl.ca.location=probe",
     ],
 )
 def test_file_without_tls_and_login_may_have_unused_settings(tmp_path, lines):
@@ -102,6 +105,33 @@ def test_file_without_tls_and_login_may_have_unused_settings(tmp_path, lines):
     security = read_client_config(str(file))
 
     assert (security.context, security.new_login) == (None, None)
+
+
+def test_directory_of_authorities_counts_with_the_files_that_openssl_trusts(tmp_path):
+    first, second, other = Identity(), Identity(), Identity()
+    (folder := tmp_path / "certs").mkdir()
+    (file := tmp_path / "client.conf").write_text(f"security.protocol=ssl\nssl.ca.location={folder}")
+    (folder / "other.pem").write_text(other.pem)
+    with pytest.raises(ConfigError, match="openssl rehash"):
+        read_client_config(str(file))
+
+    (folder / "first.pem").write_text(first.pem)
+    (folder / "0a1b2c3d.0").symlink_to("first.pem")
+    (folder / "0a1b2c3d.1").write_text(second.pem)
+    (folder / "ffffffff.0").symlink_to("removed.pem")
+
+    assert read_client_config(str(file)).context.cert_store_stats()["x509"] == 2
+    assert librdkafka_settings(str(file))["ssl.ca.pem"].split() == (first.pem + second.pem).split()
+    assert portable_settings(str(file))["ssl.truststore.certificates"].split() == (first.pem + second.pem).split()
+
+
+def test_probe_stands_for_the_authorities_of_the_system(tmp_path, monkeypatch):
+    (system := tmp_path / "system.pem").write_text(Identity().pem)
+    monkeypatch.setenv("SSL_CERT_FILE", str(system))
+    (file := tmp_path / "client.conf").write_text("security.protocol=ssl\nssl.ca.location=probe")
+
+    assert read_client_config(str(file)).context.cert_store_stats()["x509"] == 1
+    assert portable_settings(str(file)) == {"security.protocol": "SSL"}
 
 
 def test_kafkas_tools_ignore_a_login_without_a_protocol(caplog):
