@@ -118,6 +118,12 @@ class Client:
         """How long brokers may take for an operation."""
         return round(self._bootstrap.timeout_s * 1000)
 
+    def twin(self) -> Client:
+        """A client with connections of its own, which begins with the brokers that this one knows."""
+        twin = Client(self._bootstrap)
+        twin._brokers, twin._preferred, twin._has_connected = self._brokers, self._preferred, self._has_connected
+        return twin
+
     def interrupt(self) -> None:
         """End the request that another thread waits for. That thread may connect again and retry it."""
         for connection in list(self._connections.values()):

@@ -48,7 +48,7 @@ UNACKNOWLEDGED_S_MAX = 12
 # A request of this size fits into the socket buffer of any broker.
 SMALL_REQUEST_BYTES_MAX = 32 * 1024
 # How much longer a response may take when the client has exceeded a quota.
-THROTTLE_S_MAX = 300.0
+THROTTLE_S_MAX = 3600.0
 # KIP-368: a login is repeated after this part of its lifetime. By then, the source of OAuth tokens has a new one.
 LOGIN_REPEATED_AFTER = 0.85
 # Brokers refuse a login within a second of the former one.

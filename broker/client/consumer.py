@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import sys
 import time
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -47,6 +48,11 @@ DECOMPRESSED_BYTES_MAX = 1 << 30
 # Consecutive batches of a partition are yielded together, until their records have this size.
 BLOCK_BYTES = 128 * 1024
 MAX_WAIT_MS = 500
+# Other clients can use up a shared quota. Apache Kafka never sends a batch that exceeds ten seconds of the quota.
+THROTTLED_S_MAX = 300.0
+# A fetch that is held back uses up request_percentage, too. So the pauses between such fetches grow, until a broker's
+# window for quotas can pass.
+THROTTLED_PAUSE_S_MAX = 11.0
 # The position of a batch's length field. The length counts only the bytes after this field.
 _LENGTH_POSITION = 8
 
@@ -60,7 +66,10 @@ class Progress:
 
     With `read_committed`, records of open and aborted transactions are not read. A fetch returns up to
     `partition_bytes` from each partition, but at least one batch. A batch is skipped without decoding if `is_wanted`
-    returns False for its header. Reading ends when it has waited for longer than `idle_s_max` for a batch.
+    returns False for its header. A block has at most `block_records_max` records.
+
+    Reading ends when it has waited for longer than `idle_s_max` for a batch. While a quota holds the answers back, that
+    time does not count. Reading fails instead if this lasts for longer than `throttled_s_max`.
     """
 
     positions: dict[TopicPartition, int]
@@ -71,6 +80,9 @@ class Progress:
     fetched_bytes: int = 0
     idle_s: float = 0.0
     idle_s_max: float = math.inf
+    throttled_s: float = 0.0
+    throttled_s_max: float = THROTTLED_S_MAX
+    block_records_max: int = sys.maxsize
 
     @property
     def has_timed_out(self) -> bool:
@@ -98,12 +110,25 @@ def consume(client: Client, progress: Progress) -> Batches:
 def fetch_once(client: Client, progress: Progress, partitions: list[TopicPartition]) -> Batches:
     """Like `consume`, but sends only one Fetch request to each leader."""
     started_s = monotonic_s()
+    if progress.throttled_s:
+        pause_for_quota(progress.throttled_s)
     fetched = client.retry(partial(_fetch, client, progress, partitions))
-    has_batches = any(data.records for _, data in fetched)
-    progress.idle_s = 0.0 if has_batches else progress.idle_s + monotonic_s() - started_s
+    if any(data.records for _, data in fetched):
+        progress.idle_s = progress.throttled_s = 0.0
+    elif len(fetched) >= len(partitions):
+        progress.idle_s, progress.throttled_s = progress.idle_s + monotonic_s() - started_s, 0.0
+    else:
+        progress.throttled_s += monotonic_s() - started_s
+        if progress.throttled_s > progress.throttled_s_max:
+            raise _held_back(min(set(partitions) - {partition for partition, _ in fetched}))
     for partition, data in fetched:
         progress.fetched_bytes += len(data.records or b"")
         yield from _records(progress, partition, data)
+
+
+def pause_for_quota(throttled_s: float) -> None:
+    """Wait before the next fetch, after a quota has held all back for `throttled_s`."""
+    time.sleep(min(throttled_s / 2, THROTTLED_PAUSE_S_MAX))
 
 
 def _fetch(
@@ -186,8 +211,12 @@ def fetch_batch(
         ):
             return data
         if monotonic_s() > deadline:
-            raise KafkaError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, "a quota prevents reading {}-{}".format(*partition))
+            raise _held_back(partition)
         time.sleep(RETRY_BACKOFF_S)
+
+
+def _held_back(partition: TopicPartition) -> KafkaError:
+    return KafkaError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, "a quota prevents reading {}-{}".format(*partition))
 
 
 def _check(progress: Progress, partition: TopicPartition, data: PartitionData) -> None:
@@ -207,8 +236,10 @@ def _records(progress: Progress, partition: TopicPartition, data: PartitionData)
         # An end can be inside a batch, and a group must not commit the records after it.
         start, end = progress.positions[partition], min(progress.ends.get(partition, next_offset), next_offset)
         first, stop = bisect_left(records.offsets, start), bisect_left(records.offsets, end)
-        if first < stop:
-            yield partition, records if stop - first == len(records) else records[first:stop]
+        while first < stop:
+            count = min(stop - first, progress.block_records_max)
+            yield partition, records if count == len(records) else records[first : first + count]
+            first += count
         progress.positions[partition] = max(start, end)
 
 

@@ -6,6 +6,9 @@ that: a retry then never writes records twice.
 
 If a broker refuses single records, the others of their batch are written. This way, the caller knows exactly which
 records are missing.
+
+With acks=0, a broker reports neither a batch that is too large nor a quota. So a request asks for the leader's
+acknowledgement unless earlier ones have shown that it is safe: see `_SafeSizes`.
 """
 
 from __future__ import annotations
@@ -23,7 +26,7 @@ from millstream.broker.client.errors import ClientError, InvalidRecord, TimedOut
 from millstream.broker.client.new_records import NewRecords
 from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.requests import produce_request
-from millstream.protocol import ApiKey, ErrorCode, KafkaError
+from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from millstream.protocol.messages.produce import ACKS_ALL, PartitionProduceResponse, ProduceResponse
 from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
@@ -55,6 +58,10 @@ HEADER_OVERHEAD_BYTES = 10
 # The next codec to try for a record that the broker refuses as too large. gzip comes first, because all consumers read
 # it. zstd also finds repetitions that are far apart.
 STRONGER_COMPRESSION = {Compression.NONE: Compression.GZIP, Compression.GZIP: Compression.ZSTD}
+# The errors for a batch above max.message.bytes, and above segment.bytes.
+TOO_LARGE = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
+# With acks=0, how many bytes are sent between two acknowledgements: at first, and at most.
+FIRST_UNANSWERED_BYTES, UNANSWERED_BYTES_MAX = 64 * 1024, 32 * 1024 * 1024
 
 
 class MissingPartition(InvalidRecord):
@@ -134,6 +141,34 @@ class _Batches:
         self.append(kept, [partition] * len(kept.numbers), _timestamps_of(kept))
 
 
+class _SafeSizes:
+    """What may be sent with acks=0, because the brokers have accepted as much.
+
+    A batch of several records must be no larger than an acknowledged one, with and without compression. Between two
+    acknowledgements, no more is sent than has passed without a throttle. A quota then delays the next response by about
+    ten seconds, and not for longer than the timeout."""
+
+    def __init__(self) -> None:
+        self._record_bytes_max = self._sent_bytes_max = 0
+        self._unthrottled_bytes, self._unanswered_bytes = FIRST_UNANSWERED_BYTES, 0
+
+    def admit(self, batches: Sequence[tuple[RecordEncoder, bytes]]) -> bool:
+        """Whether a request with these records and their encoded batches needs no response."""
+        self._unanswered_bytes += sum(len(sent) for _, sent in batches)
+        return self._unanswered_bytes <= min(self._unthrottled_bytes, UNANSWERED_BYTES_MAX) and all(
+            len(batch.numbers) == 1 or (len(batch.data) <= self._record_bytes_max and len(sent) <= self._sent_bytes_max)
+            for batch, sent in batches
+        )
+
+    def note_written(self, record_bytes: int, sent_bytes: int) -> None:
+        self._record_bytes_max = max(self._record_bytes_max, record_bytes)
+        self._sent_bytes_max = max(self._sent_bytes_max, sent_bytes)
+
+    def note_response(self, throttle_ms: int) -> None:
+        self._unthrottled_bytes = 0 if throttle_ms else self._unthrottled_bytes + self._unanswered_bytes
+        self._unanswered_bytes = 0
+
+
 class Producer:
     """Collects records in batches, and sends them when there are enough. `flush` sends the rest.
 
@@ -181,6 +216,7 @@ class Producer:
         self._sequences: dict[int, int] = {}
         # The connections that have carried records with acks=0.
         self._unconfirmed: set[Connection] = set()
+        self._safe_sizes = _SafeSizes()
         self.written_count = 0
         self.value_bytes = 0
         self.last_offsets: dict[int, int] = {}
@@ -300,13 +336,14 @@ class Producer:
         try:
             for connection, led in self._client.by_leader([(self._topic, each) for each in self._batches.queues]):
                 batches = {one: self._encoded(one[1]) for one in led}
+                acks = self._acks or self._acks_in_place_of_none(batches)
                 request = produce_request(
                     batches,
-                    acks=self._acks,
+                    acks=acks,
                     timeout_ms=self._client.timeout_ms,
                     topic_ids={self._topic: self._topic_id},
                 )
-                if self._acks == 0:
+                if acks == 0:
                     connection.send_without_response(request, max_version=self._max_version)
                     self._unconfirmed.add(connection)
                     for _, partition in led:
@@ -318,6 +355,10 @@ class Producer:
         except (Unreachable, KafkaError) as error:
             self._awaited.append(partial(_raise, error))
 
+    def _acks_in_place_of_none(self, batches: Mapping[TopicPartition, bytes]) -> int:
+        is_safe = self._safe_sizes.admit([(self._batches.first(index), sent) for (_, index), sent in batches.items()])
+        return 0 if is_safe else 1
+
     def _encoded(self, partition: int) -> bytes:
         batch = self._batches.first(partition)
         self.last_sent = max(self.last_sent, batch.numbers[-1])
@@ -326,7 +367,9 @@ class Producer:
         return assemble(header, compress(self._compression, batch.data) if self._compression else batch.data)
 
     def _handle_response(self, receive: Callable[[], ProduceResponse], sizes: Mapping[int, int]) -> None:
-        results = receive().responses[0].partition_responses
+        response = receive()
+        self._safe_sizes.note_response(response.throttle_time_ms)
+        results = response.responses[0].partition_responses
         _call_all([partial(self._handle, each, sizes[each.index]) for each in results])
 
     def _handle(self, result: PartitionProduceResponse, sent_bytes: int) -> None:
@@ -335,10 +378,11 @@ class Producer:
         if result.error_code == ErrorCode.NONE:
             self._remove_written(result.index)
             self.last_offsets[result.index] = result.base_offset
+            self._safe_sizes.note_written(len(batch.data), sent_bytes)
             self._raise_limit(result.index, len(batch.data), sent_bytes)
         elif result.record_errors:
             self._refuse(result, {each.batch_index: each.batch_index_error_message for each in result.record_errors})
-        elif result.error_code != ErrorCode.MESSAGE_TOO_LARGE:
+        elif result.error_code not in TOO_LARGE:
             check(result.error_code, result.error_message, about=f"{self._topic}-{result.index}")
         elif len(batch.numbers) > 1:
             self._batches.limits[result.index] = _BatchLimit(len(batch.data) // 2, sent_bytes)

@@ -10,7 +10,7 @@ from itertools import islice
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, fetch_once
 from millstream.broker.client.errors import ClientError
-from millstream.protocol import KafkaError, ProtocolError, TopicPartition
+from millstream.protocol import ErrorCode, KafkaError, ProtocolError, TopicPartition
 from millstream.protocol.records import BatchHeader
 
 PARTITIONS_MAX = 100
@@ -27,9 +27,14 @@ def waiting_records(
     records = {}
     with suppress(ClientError):
         for key, offset in islice(offsets.items(), PARTITIONS_MAX):
-            with suppress(KafkaError, ProtocolError):
-                if (header := _next_batch(client, key, offset, ends[key])) is not None:
-                    records[key] = max(offset, header.base_offset), round(time.time() * 1000) - header.max_timestamp
+            try:
+                header = _next_batch(client, key, offset, ends[key])
+            except (KafkaError, ProtocolError) as error:
+                if isinstance(error, KafkaError) and error.code is ErrorCode.THROTTLING_QUOTA_EXCEEDED:
+                    break  # each further partition would wait for the quota
+                continue
+            if header is not None:
+                records[key] = max(offset, header.base_offset), round(time.time() * 1000) - header.max_timestamp
     return records
 
 
@@ -41,6 +46,7 @@ def _next_batch(client: Client, key: TopicPartition, offset: int, end: int) -> B
         return False
 
     progress = Progress({key: offset}, {key: end}, read_committed=True, partition_bytes=1, is_wanted=note)
+    progress.throttled_s_max = 0
     for _ in range(SKIPPED_BATCHES_MAX + 1):
         if headers or progress.idle_s or not progress.unfinished():
             break

@@ -14,7 +14,7 @@ from typing import Protocol
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.errors import check
-from millstream.broker.client.producer import PRODUCE_BY_NAME_MAX_VERSION, size_of
+from millstream.broker.client.producer import PRODUCE_BY_NAME_MAX_VERSION, TOO_LARGE, size_of
 from millstream.broker.client.requests import produce_request
 from millstream.broker.client.transactions import describe_producers
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
@@ -64,6 +64,9 @@ def write_once(
                 break
         client.retry(partial(_send, client, topic, producer_id, batches, counts))
         has_sent = True
+        if batches:
+            # The topic has a lower limit: its segment.bytes, or a setting that the user may not read.
+            batch_bytes = max(sum(map(size_of, batch)) for batch in batches.values()) // 2
     return has_sent
 
 
@@ -87,7 +90,8 @@ def _send(
 ) -> None:
     """Send one batch to each partition, and update `counts`, the number of records written to each partition.
 
-    A batch is removed from `batches` once its partition's count has been updated, so that a retry does not send it."""
+    A batch is removed from `batches` once its partition's count has been updated, so that a retry does not send it.
+    It stays if the broker refuses its several records as too large."""
     for connection, led in client.by_leader([(topic, index) for index in batches]):
         encoded = {
             (topic, index): build_batch(
@@ -99,6 +103,8 @@ def _send(
         response = connection.send(request, ProduceResponse, max_version=PRODUCE_BY_NAME_MAX_VERSION)
         for result in response.responses[0].partition_responses:
             index = result.index
+            if result.error_code in TOO_LARGE and len(batches[index]) > 1:
+                continue
             if result.error_code in _OTHER_SEQUENCE:
                 count = counts_of_leaders(client, topic, [index])[index].get(producer_id, counts[index])
                 if count == counts[index]:

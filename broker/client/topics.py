@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Callable, Container, Mapping, Sequence
+from functools import partial
+from typing import TypeVar
 
-from millstream.broker.client.client import Client
+from millstream.broker.client.client import RETRY_BACKOFF_S, Client
+from millstream.broker.client.connection import THROTTLE_S_MAX
 from millstream.broker.client.errors import check
-from millstream.protocol import ApiKey, TopicPartition
+from millstream.broker.platform.real_time import monotonic_s
+from millstream.protocol import ApiKey, ErrorCode, TopicPartition
 from millstream.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsResponse,
@@ -21,14 +26,20 @@ from millstream.protocol.messages.topics import (
     CreatePartitionsRequest,
     CreatePartitionsResponse,
     CreatePartitionsTopic,
+    CreatePartitionsTopicResult,
     CreateTopicsRequest,
     CreateTopicsResponse,
+    DeletableTopicResult,
     DeleteTopicsRequest,
     DeleteTopicsResponse,
     DeleteTopicState,
 )
 
 DELETE_BY_STATE_MIN_VERSION = 6
+# The longest pause before a throttled change is sent again. The quota may be raised, or the client stopped meanwhile.
+THROTTLED_PAUSE_S_MAX = 1.0
+
+Result = TypeVar("Result", CreatableTopicResult, CreatePartitionsTopicResult, DeletableTopicResult)
 
 
 def create_topic(
@@ -62,8 +73,14 @@ def create_topic(
 
 def create_topics(client: Client, topics: list[CreatableTopic], *, validate_only: bool) -> list[CreatableTopicResult]:
     """Create topics with one request. The caller checks the error code of each result."""
-    request = CreateTopicsRequest(topics=topics, timeout_ms=client.timeout_ms, validate_only=validate_only)
-    return client.retry(lambda: client.controller().send(request, CreateTopicsResponse)).topics
+
+    def create(names: Container[str]) -> tuple[list[CreatableTopicResult], int]:
+        wanted = [each for each in topics if each.name in names]
+        request = CreateTopicsRequest(topics=wanted, timeout_ms=client.timeout_ms, validate_only=validate_only)
+        response = client.controller().send(request, CreateTopicsResponse)
+        return response.topics, response.throttle_time_ms
+
+    return _within_quota(client, [each.name for each in topics], create)
 
 
 def describe_partitions(
@@ -89,25 +106,51 @@ def add_partitions(client: Client, topic: str, count: int, *, validate_only: boo
         timeout_ms=client.timeout_ms,
         validate_only=validate_only,
     )
-    response = client.retry(lambda: client.controller().send(request, CreatePartitionsResponse))
-    check(response.results[0].error_code, response.results[0].error_message, about=f"topic {topic}")
 
+    def add(names: Container[str]) -> tuple[list[CreatePartitionsTopicResult], int]:
+        response = client.controller().send(request, CreatePartitionsResponse)
+        return response.results, response.throttle_time_ms
 
-def delete_topic(client: Client, topic: str) -> None:
-    [result] = delete_topics(client, [topic]).responses
+    [result] = _within_quota(client, [topic], add)
     check(result.error_code, result.error_message, about=f"topic {topic}")
 
 
-def delete_topics(client: Client, topics: Sequence[str]) -> DeleteTopicsResponse:
-    """Delete topics. The response has the result of each topic."""
+def delete_topic(client: Client, topic: str) -> None:
+    [result] = delete_topics(client, [topic])
+    check(result.error_code, result.error_message, about=f"topic {topic}")
 
-    def delete() -> DeleteTopicsResponse:
-        connection = client.controller()
+
+def delete_topics(client: Client, topics: Sequence[str]) -> list[DeletableTopicResult]:
+    """Delete topics. The caller checks the error code of each result."""
+
+    def delete(names: Container[str]) -> tuple[list[DeletableTopicResult], int]:
+        connection, wanted = client.controller(), [topic for topic in topics if topic in names]
         request = DeleteTopicsRequest(timeout_ms=client.timeout_ms)
         if connection.version(ApiKey.DELETE_TOPICS) >= DELETE_BY_STATE_MIN_VERSION:
-            request.topics = [DeleteTopicState(name=topic) for topic in topics]
+            request.topics = [DeleteTopicState(name=topic) for topic in wanted]
         else:
-            request.topic_names = list(topics)
-        return connection.send(request, DeleteTopicsResponse)
+            request.topic_names = wanted
+        response = connection.send(request, DeleteTopicsResponse)
+        return response.responses, response.throttle_time_ms
 
-    return client.retry(delete)
+    return _within_quota(client, topics, delete)
+
+
+def _within_quota(
+    client: Client, topics: Sequence[str], change: Callable[[Container[str]], tuple[list[Result], int]]
+) -> list[Result]:
+    """Repeat `change` for the topics that controller_mutation_rate has refused (KIP-599). Returns the last results.
+
+    `change` returns the results and the throttle time. A refusal stays if nothing is accepted for `THROTTLE_S_MAX`."""
+    done: list[Result] = []
+    waiting, deadline_s = set(topics), monotonic_s() + THROTTLE_S_MAX
+    while True:
+        results, throttle_ms = client.retry(partial(change, waiting))
+        throttled = [each for each in results if each.error_code == ErrorCode.THROTTLING_QUOTA_EXCEEDED]
+        done += [each for each in results if each.error_code != ErrorCode.THROTTLING_QUOTA_EXCEEDED]
+        if len(throttled) < len(results):
+            deadline_s = monotonic_s() + THROTTLE_S_MAX
+        if not throttled or monotonic_s() + throttle_ms / 1000 >= deadline_s:
+            return done + throttled
+        waiting = {each.name or "" for each in throttled}
+        time.sleep(min(max(throttle_ms / 1000, RETRY_BACKOFF_S), THROTTLED_PAUSE_S_MAX))

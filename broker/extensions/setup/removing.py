@@ -66,7 +66,7 @@ def end_transactions(client: Client) -> None:
 
 def remove_topics(client: Client, image: MetadataImage, topics: Sequence[str]) -> None:
     """Delete these topics, and then all mirrors, which would create theirs again."""
-    for result in delete_topics(client, topics).responses if topics else ():
+    for result in delete_topics(client, topics) if topics else ():
         check(result.error_code, result.error_message, about=f"topic {result.name}")
     for name in image.mirrors:
         send_command(client, DeleteMirror(name), Outcome)

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.consumer import fetch
+from millstream.broker.client.consumer import fetch, pause_for_quota
 from millstream.broker.client.errors import ClientError, Unreachable, check
 from millstream.broker.client.offsets import committed_end, end_offsets, first_offsets
 from millstream.broker.tools.bench.cluster import BenchError, topic_offsets
@@ -117,7 +117,8 @@ class ReadBack:
                 unread.sort(key=lambda index: positions[index] - ends[index])
                 before = sum(positions.values())
                 wanted = {(self._topic, index): positions[index] for index in unread}
-                for _, partition in fetch(connection, wanted, partition_bytes=FETCH_BYTES):
+                fetched = fetch(connection, wanted, partition_bytes=FETCH_BYTES)
+                for _, partition in fetched:
                     try:
                         self._take(partition)
                     except KafkaError as error:
@@ -125,6 +126,9 @@ class ReadBack:
                 if sum(positions.values()) > before:
                     self._stalled_at = time.monotonic() + STALL_LIMIT_S
                     self._on_progress()
+                elif not fetched:
+                    self._require_progress("a quota holds the fetches back")
+                    pause_for_quota(STALL_LIMIT_S - (self._stalled_at - time.monotonic()))
                 elif errors.keys().isdisjoint(unread):
                     self._require_progress("fetch responses are empty before the end of the partition")
             self.unfinished -= {index for _, index in partitions if index not in errors}

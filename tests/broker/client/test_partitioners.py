@@ -5,10 +5,11 @@ import pytest
 from support.thread_node import ThreadNode
 
 from millstream.broker.client.consumer import Progress, consume
+from millstream.broker.client.new_records import NewRecords
 from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.partitioners import SAMPLE_OFFSETS, Partitioner, PartitionerCheck
 from millstream.broker.client.producer import Producer
-from millstream.broker.client.topics import create_topic
+from millstream.broker.client.topics import add_partitions, create_topic
 
 JAVA, LIBRDKAFKA = Partitioner
 KEYS = [b"c%d" % number for number in range(8 * SAMPLE_OFFSETS)]
@@ -27,10 +28,11 @@ def write(node, topic, keys, **options):
     producer.flush()
 
 
-def refusals(node, topic):
+def refusals(node, topic, key=b"new"):
     """For an ordinary record, and for a tombstone."""
     check = PartitionerCheck(node.client, topic)
-    return [check.refusal(is_tombstone=each) for each in (False, True)]
+    found = [check.refused_among(NewRecords([1], [key], [value], [[]], [None], [None])) for value in (b"v", None)]
+    return [each[1] if each else "" for each in found]
 
 
 @pytest.mark.parametrize(("ours", "settings"), [(LIBRDKAFKA, {}), (JAVA, {"partitioner": "murmur2_random"})])
@@ -49,7 +51,7 @@ def test_partitioner_agrees_with_a_real_producer(node, topic, ours, settings):
     }
 
 
-@pytest.mark.parametrize(("partitions", "keys"), [(3, [b"c7"]), (2, KEYS), (40, KEYS)], ids=["one", "many", "wide"])
+@pytest.mark.parametrize(("partitions", "keys"), [(3, KEYS[:8]), (2, KEYS), (40, KEYS)], ids=["few", "many", "wide"])
 def test_keys_of_librdkafka_refuse_every_key(node, topic, partitions, keys):
     create_topic(node.client, topic, partitions=partitions)
     write(node, topic, keys, partitioner=LIBRDKAFKA)
@@ -72,7 +74,7 @@ def test_topic_without_a_misplaced_key_accepts_every_key(node, topic, partitions
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 def test_chosen_partitions_refuse_only_records_that_replace_others(node, topic, policy):
     create_topic(node.client, topic, partitions=3, configs={"cleanup.policy": policy})
-    write(node, topic, KEYS, partition=0)
+    write(node, topic, KEYS, partition=2)
 
     assert ["fit neither" in each for each in refusals(node, topic)] == [policy == "compact", True]
 
@@ -83,3 +85,21 @@ def test_oldest_keys_count_only_for_tombstones(node, topic):
     write(node, topic, KEYS)
 
     assert [bool(each) for each in refusals(node, topic)] == [False, True]
+
+
+def test_single_key_that_fits_librdkafka_by_chance_refuses_only_itself(node, topic):
+    create_topic(node.client, topic, partitions=3)
+    write(node, topic, [b"c7"], partition=0)
+
+    assert all("fit librdkafka's partitioner" in each for each in refusals(node, topic, b"c7"))
+    assert refusals(node, topic) == ["", ""]
+
+
+def test_more_partitions_refuse_only_the_keys_that_would_move(node, topic):
+    create_topic(node.client, topic, partitions=2, configs={"cleanup.policy": "compact"})
+    write(node, topic, KEYS[:SAMPLE_OFFSETS])
+    add_partitions(node.client, topic, 5)
+    moves = {JAVA.partition_of(key, 2) != JAVA.partition_of(key, 5): key for key in KEYS[:SAMPLE_OFFSETS]}
+
+    assert all(refusals(node, topic, moves[True]))
+    assert refusals(node, topic, moves[False]) == refusals(node, topic) == ["", ""]

@@ -105,9 +105,10 @@ class LineSender:
         if key is None or len(topic.partitions) == 1:
             return 0
         if chosen is None:
+            message = NewRecords([1], [key], [value], [()], [None], [None])
             async with self._senders:
                 with closing(visitor.blocking_client(CLIENT_TIMEOUT_S)) as client:
-                    await on_own_thread(lambda: _check_partitioner(client, topic.name, is_tombstone=value is None))
+                    await on_own_thread(lambda: _check_partitioner(client, topic.name, [message]))
         return (chosen or Partitioner.JAVA).partition_of(key, len(topic.partitions))
 
     async def send(
@@ -254,25 +255,23 @@ def _naming_the_line() -> Iterator[None]:
 
 def _check_target(client: Client, topic: str, records: Records, chosen: Partitioner | None) -> None:
     """Raises HttpError if retention would delete a record at once, or if a key could go to a wrong partition."""
-    retention, are_tombstones = RetentionCheck(client, topic), set()
+    retention = RetentionCheck(client, topic)
     with _naming_the_line():
-        for numbers, keys, values, _, partitions, timestamps in records:
-            if refused := retention.refused_among(numbers, timestamps):
+        for block in records:
+            if refused := retention.refused_among(block.numbers, block.timestamps):
                 raise InvalidLine(*refused)
-            rows = zip(keys, values, partitions, strict=True)
-            are_tombstones |= {value is None for key, value, partition in rows if key is not None and partition is None}
-    if are_tombstones and chosen is None:
-        _check_partitioner(client, topic, is_tombstone=any(are_tombstones))
+    if chosen is None:
+        _check_partitioner(client, topic, records)
 
 
-def _check_partitioner(client: Client, topic: str, *, is_tombstone: bool) -> None:
+def _check_partitioner(client: Client, topic: str, records: Iterable[NewRecords]) -> None:
     try:
-        reason = PartitionerCheck(client, topic).refusal(is_tombstone=is_tombstone)
-    except (HttpError, ClientError, KafkaError) as error:  # for example, the user may only write
-        reason = f"a tombstone could miss its key, because the keys cannot be read ({error})" if is_tombstone else ""
-    if reason:
+        refused = next(filter(None, map(PartitionerCheck(client, topic).refused_among, records)), None)
+    except (HttpError, ClientError, KafkaError):  # for example, the user may only write
+        return
+    if refused:
         advice = f'Choose the "Partitioner for keys" (partitioner={" or ".join(Partitioner)})'
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent: {reason}. {advice}")
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent: {refused[1]}. {advice}")
 
 
 def _send(client: Client, topic: str, records: Records, partitioner: Partitioner) -> None:

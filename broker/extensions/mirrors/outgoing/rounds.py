@@ -32,6 +32,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import FETCH_BYTES, fetch
 from millstream.broker.client.errors import ClientError, TimedOut
 from millstream.broker.client.offsets import list_offsets
+from millstream.broker.client.producer import TOO_LARGE
 from millstream.broker.client.sites import SITE_HEADER
 from millstream.broker.client.transactional_producer import (
     TRANSACTION_TIMEOUT_MS,
@@ -81,7 +82,6 @@ ATTEMPT_GROWTH = 4
 # The default of transaction.max.timeout.ms.
 LONG_TRANSACTION_MS_MAX = 900_000
 MISSING = (ErrorCode.LEADER_NOT_AVAILABLE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-TOO_LARGE = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
 # The errors that one record of a batch can cause.
 OF_A_RECORD = (*TOO_LARGE, ErrorCode.INVALID_TIMESTAMP, ErrorCode.INVALID_RECORD, ErrorCode.CORRUPT_MESSAGE)
 NO_KEY: TopicIdPartition = (b"", -1)

@@ -127,7 +127,7 @@ def producer_properties(words: list[str], typed: Sequence[str]) -> list[str]:
     settings.move_to(words, "acks", lambda value: "all" if value == "-1" else value)
     settings.move_to(words, "compression.type", str.lower)
     settings.move_to(words, "partitioner", lambda value: _PARTITIONERS.get(value.removesuffix("_random"), value))
-    if not settings.values.get("partitioner.class", "DefaultPartitioner").endswith("DefaultPartitioner"):
+    if not (settings.values.get("partitioner.class") or "DefaultPartitioner").endswith("DefaultPartitioner"):
         raise typer.BadParameter("it is not supported here: remove it from the file", param_hint="partitioner.class")
     return settings.other_arguments() + _reader_arguments(properties) + words
 

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from typing import TYPE_CHECKING
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.consumer import Batches, Progress
+from millstream.broker.client.consumer import THROTTLED_S_MAX, Batches, Progress
 from millstream.broker.client.errors import Unreachable
 from millstream.broker.extensions.record_files.templates import Block, Printer
 from millstream.broker.platform.heap import keep_freed_memory
@@ -19,7 +18,7 @@ from millstream.broker.tools.cli.options import needing
 from millstream.broker.tools.cli.output import progress_bar, say
 from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.broker.tools.cli.records.interrupts import Interrupts, ended_like_ctrl_c
-from millstream.broker.tools.cli.records.output_pipe import OutputPipe
+from millstream.broker.tools.cli.records.output_pipe import BLOCK_BYTES, CLOSE_WAIT_MS, LAST_STALL_S_MAX, OutputPipe
 from millstream.broker.tools.cli.records.subscription import Subscription, Wanted
 from millstream.broker.tools.cli.topics.patterns import chosen_topics, pattern_of
 
@@ -32,10 +31,10 @@ def print_topic(client: Client, wanted: Wanted, properties: Properties, output: 
     keep_freed_memory()
     waits = current_tool() is not None and wanted.follow
     creates_topic = waits and properties.flag("allow.auto.create.topics", default=True)
-    pipe = OutputPipe()
-    if current_tool():
-        pipe.accept_all()  # Kafka's tool commits all that it has printed
-    subscription = Subscription(client, wanted, properties, pipe.may_commit)
+    commits = properties.flag("enable.auto.commit", default=True) and wanted.group is not None
+    # Kafka's tool also commits what `head` discards.
+    pipe = OutputPipe.of_stdout(counts_after_close=current_tool() is not None) if commits else None
+    subscription = Subscription(client, wanted, properties, pipe, commits=commits)
     properties.report_unused()
     topics = [wanted.topic]
     if wanted.is_pattern and not waits:
@@ -45,41 +44,53 @@ def print_topic(client: Client, wanted: Wanted, properties: Properties, output: 
     topic, group = topics[0] if len(topics) == 1 else wanted.topic, wanted.group
     with (
         needing(client, "READ", topic, ["--consumer", "--topic", topic, *(["--group", group] if group else [])]),
-        _ended_well(client, subscription.member, pipe, follow=wanted.follow),
+        _ended_well(subscription.member, pipe, follow=wanted.follow),
         ended_like_ctrl_c() if waits else nullcontext(),
     ):
         batches = subscription.batches(creates_topic=creates_topic) if waits else subscription.existing_batches(topics)
-        output.print_all(batches, subscription.progress)
-        if output.has_reached_limit:
-            pipe.accept_all()
-        elif output.count and subscription.member is not None:
-            pipe.wait_for_close()
+        output.print_all(batches, subscription.progress, pipe)
+        if pipe is not None:
+            pipe.counts_after_close |= output.has_reached_limit  # the user has chosen the number of records
+            pipe.wait()
+            if output.count and not pipe.counts_after_close:
+                pipe.is_closed(CLOSE_WAIT_MS)
     if waits:
         say(f"Processed a total of {output.count} messages")
 
 
 @contextmanager
-def _ended_well(client: Client, member: GroupConsumer | None, pipe: OutputPipe, *, follow: bool) -> Iterator[None]:
+def _ended_well(member: GroupConsumer | None, pipe: OutputPipe | None, *, follow: bool) -> Iterator[None]:
     """Close the member of a group at the end, also after Ctrl-C or when the output pipe is closed."""
     try:
         yield
     except BrokenPipeError:
-        pipe.wait_for_close()
-        # The reader of our output has closed the pipe, as `head` does. Without this, Python reports another error when
-        # it flushes stdout at exit.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        pass  # the reader of our output has closed the pipe, as `head` does
     except Unreachable:
-        member = None  # skip the commit: it would only time out as well
+        if member is not None:
+            member.abandon()  # the commit would only time out as well
+        member = None
         raise
     except KeyboardInterrupt:
-        # The response to the interrupted request may still arrive. A new connection keeps it from being taken for the
-        # response to the commit.
-        client.disconnect()
         if not follow:  # with --follow, Ctrl-C is the normal way to stop
             raise
     finally:
         if member is not None:
-            member.close()
+            _close(member, pipe)
+
+
+def _close(member: GroupConsumer, pipe: OutputPipe | None) -> None:
+    if pipe is None:
+        member.close()
+        return
+    with suppress(KeyboardInterrupt):  # a further signal only ends the wait
+        pipe.wait(LAST_STALL_S_MAX)
+    unreceived = pipe.first_unreceived()
+    member.close()
+    if unreceived and pipe.is_closed():
+        advice = "" if pipe.counts_after_close else " To read a few, use --max-messages."
+        say(f"The output was closed, so the last records are not committed.{advice}")
+    elif unreceived:
+        say("The last records are not committed, because they are still in the pipe.")
 
 
 class Output:
@@ -101,12 +112,15 @@ class Output:
         """For a group: SIGTERM, which service managers send, also commits what was printed."""
         self._interrupts.install(signal.SIGINT, signal.SIGTERM)
 
-    def print_all(self, batches: Batches, progress: Progress) -> None:
+    def print_all(self, batches: Batches, progress: Progress, pipe: OutputPipe | None) -> None:
         out, limit = sys.stdout.buffer, self._limit
         if limit == 0:
             return
         if self._timeout_ms is not None and self._timeout_ms >= 0:
             progress.idle_s_max = self._timeout_ms / 1000
+            progress.throttled_s_max = max(progress.idle_s_max, THROTTLED_S_MAX)
+        if pipe is not None:
+            progress.block_records_max = 1
         # No progress bar if the records are printed to the terminal, or if there is no end.
         total = None if sys.stdout.isatty() else progress.remaining()
         with progress_bar("Consuming", total=total) if total else nullcontext(_no_progress) as advance:
@@ -118,12 +132,16 @@ class Output:
                 taken = found if limit is None else found[: limit - self.count]
                 lines = self._printer(Block(topic, partition, taken))
                 with self._interrupts.deferred():
-                    out.write(lines)
-                    out.flush()
+                    with pipe.writing((topic, partition), taken.offsets[0], len(lines)) if pipe else nullcontext():
+                        out.write(lines)
+                        out.flush()
                     progress.positions[topic, partition] = taken.offsets[-1] + 1
                     self.count += len(taken)
                 if self.count == limit:
                     break
+                if pipe is not None:
+                    # Blocks grow with the output, until they have about the size of a pipe.
+                    progress.block_records_max = min(self.count, BLOCK_BYTES * len(taken) // (len(lines) + 1) + 1)
         if self._search is not None and not self.count:
             self._search.explain_empty_result()
 

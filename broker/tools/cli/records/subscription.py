@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import math
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Batches, Progress, consume, fetch_once
 from millstream.broker.client.errors import ClientError, UnknownTopic, Unreachable
-from millstream.broker.client.group_consumer import GroupConsumer
+from millstream.broker.client.group_consumer import GroupConsumer, Receiver
 from millstream.broker.client.offsets import end_offsets, ends_before, first_offsets, within_range
 from millstream.broker.patterns import name_matcher
 from millstream.broker.platform.real_time import monotonic_s
@@ -47,7 +48,9 @@ class Wanted:
 class Subscription:
     """Reads until `progress` is at its end or has timed out. The caller closes `member`."""
 
-    def __init__(self, client: Client, wanted: Wanted, properties: Properties, may_commit: Callable[[], bool]) -> None:
+    def __init__(
+        self, client: Client, wanted: Wanted, properties: Properties, receiver: Receiver | None, *, commits: bool
+    ) -> None:
         self._client = client
         self._wanted = wanted
         self._matches = name_matcher(pattern_of(wanted.topic)) if wanted.is_pattern else None
@@ -61,11 +64,12 @@ class Subscription:
         self._ends: Offsets = {}
         self._next_check_s = 0.0
         self._last_reason = ""
-        commits = properties.flag("enable.auto.commit", default=True)
-        self.member = None if wanted.group is None else self._new_member(wanted.group, lambda: commits and may_commit())
+        self.member = None if wanted.group is None else self._new_member(wanted.group, receiver, commits=commits)
         self.progress = self.member.progress if self.member else Progress({}, read_committed=wanted.read_committed)
+        if wanted.follow:
+            self.progress.throttled_s_max = math.inf
 
-    def _new_member(self, group: str, may_commit: Callable[[], bool]) -> GroupConsumer:
+    def _new_member(self, group: str, receiver: Receiver | None, *, commits: bool) -> GroupConsumer:
         return GroupConsumer(
             self._client,
             group,
@@ -74,7 +78,8 @@ class Subscription:
             follow=self._wanted.follow,
             until_ms=self._wanted.until_ms,
             read_committed=self._wanted.read_committed,
-            may_commit=may_commit,
+            commits=commits,
+            receiver=receiver,
         )
 
     def existing_batches(self, topics: Sequence[str]) -> Batches:

@@ -403,15 +403,15 @@ def delete_topics(
     if losses and not yes and not current_tool():
         say(f"{', and '.join(losses)}. This state cannot be restored.")
         confirm("delete state", otherwise="nothing was deleted")
-    response = send_delete(client, wanted)
+    results = send_delete(client, wanted)
     failures = []
-    for result in response.responses:
+    for result in results:
         try:
             check(result.error_code, result.error_message, about=f"topic {result.name}")
         except KafkaError as error:
             question = "" if result.name in existing else did_you_mean(result.name or "", existing)
             failures.append(KafkaError(error.code, f"{error.message}{question}"))
-    deleted = [result.name for result in response.responses if result.error_code == 0]
+    deleted = [result.name for result in results if result.error_code == 0]
     for name in deleted:
         warn_of_change(name or "", StateChange.DELETE, warn)
     show_result(

@@ -299,7 +299,7 @@ def test_key_goes_to_the_partition_of_the_topics_producers_or_is_refused(node, c
 
 
 @pytest.mark.exhaustive
-def test_user_who_may_only_write_needs_a_partitioner_only_for_a_tombstone(tmp_path):
+def test_user_who_may_only_write_needs_no_partitioner(tmp_path):
     with SecuredCluster(tmp_path, count=1) as cluster:
         cluster.console("admin").change("/topics", name="orders", partitions=3)
         cluster.allow("alice", "write", "topic", "orders")
@@ -307,8 +307,7 @@ def test_user_who_may_only_write_needs_a_partitioner_only_for_a_tombstone(tmp_pa
 
         for _ in range(2):
             alice.change(path, key="a", value="1")
-        assert "a tombstone could miss its key" in alice.refusal(path, {"key": "a", "is_null": "true"})[1]
-        alice.change(path, key="a", is_null="true", partitioner="java")
+        alice.change(path, key="a", is_null="true")
 
 
 @pytest.mark.parametrize(("positions", "mark"), [("_0:5", "lost its newest messages"), ("", "too many partitions")])

@@ -230,10 +230,16 @@ def test_group_reads_all_matching_topics_under_both_names(tool, broker, client, 
 def subscribe(request, broker, topic, monkeypatch):
     monkeypatch.setattr(subscription, "PARTITIONS_CHECK_S", 0)
     group = None if request.param == "alone" else topic
-    with connected(broker.bootstrap) as own:
-        yield lambda name, start: Subscription(
-            own, Wanted(name, "*" in name, None, start, group, False), Properties({}), lambda: True
-        )
+    with connected(broker.bootstrap) as own, ExitStack() as members:
+
+        def begin(name, start):
+            wanted = Wanted(name, "*" in name, None, start, group, False)
+            reader = Subscription(own, wanted, Properties({}), None, commits=True)
+            if reader.member is not None:
+                members.callback(reader.member.abandon)
+            return reader
+
+        yield begin
 
 
 def poll_in_vain(reader):

@@ -201,6 +201,7 @@ def test_partitioner_class_in_the_file_of_kafkas_tool_is_refused(command):
 
     assert "partitioner.class" in command(line, "partitioner.class=shop.ByRegion\n", code=1).err
     command(line, "partitioner.class=org.apache.kafka.clients.producer.internals.DefaultPartitioner\n")
+    command(line, "partitioner.class=\n")
 
 
 # --- retention ---
@@ -257,16 +258,15 @@ def test_nothing_is_written_when_the_last_line_of_a_large_export_was_cut(node, c
     assert counts(node, topic) == [0]
 
 
-def test_user_who_may_only_write_must_confirm_tombstones_and_old_records(node, command, topic):
+def test_user_who_may_only_write_must_confirm_only_old_records(node, command, topic):
     node.create(topic, partitions=3)
     command("acls create --allow User:ANONYMOUS --producer --topic T")
 
     command("produce T -K:", "c7:first\n")
     command("produce T -K:", "c7:second\n")
     command("produce T --format json", aged(6))
-    assert "cannot be read" in command("produce T -K: --tombstones", "c7:\n", code=1).err
     assert "cannot be read" in command("produce T --format json", aged(8), code=1).err
-    command("produce T -K: --tombstones --partitioner java", "c7:\n")
+    command("produce T -K: --tombstones", "c7:\n")
 
     assert counts(node, topic) == [1, 0, 3]
 
