@@ -21,7 +21,8 @@ SITE_TOPIC = "mirror-site.{}.internal"
 SITE_TOPICS = re.compile(r"mirror-site\.(.+)\.internal")
 # The header that each merged record gets. Its value is the name of the mirror.
 SITE_HEADER = "mirror.site"
-SENDER_KEY = b"sender"
+# The key of a `Sender` is this and its cluster id, so that compaction keeps the last one of each cluster.
+SENDER_KEY = b"sender "
 
 
 class Sender(msgspec.Struct, omit_defaults=True, frozen=True):

@@ -20,7 +20,7 @@ from typing import Any
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log
-from millstream.broker.client.sites import SITE_TOPIC, read_site
+from millstream.broker.client.sites import SITE_HEADER, SITE_TOPIC, read_site
 from millstream.broker.client.transactional_producer import BatchRefused, WriteTimedOut, Written
 from millstream.broker.extensions.mirrors.outgoing.offsets import Entry
 from millstream.broker.extensions.mirrors.outgoing.records import JOINED_BYTES_MAX, CommittedBatches, OutgoingBatch
@@ -32,7 +32,7 @@ from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.sync.remarks import Skip
 from millstream.broker.metadata import MetadataImage, TopicImage
 from millstream.broker.metadata_log import uuid_text
-from millstream.protocol import KafkaError, TopicPartition
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.fetch import PartitionData
 from millstream.protocol.partitioner import partition_of
 
@@ -114,6 +114,8 @@ class MergingRounds(Rounds):
         self._site, self._image, self._target = table, image, target
         # The number of partitions of each topic at the centre.
         self.partition_counts: dict[str, int] = {}
+        # For the sites that merge into this cluster: whether the site is the target of this mirror.
+        self._is_target: dict[str, bool] = {}
         # The errors of batches of which only some parts were written, under the names that `_produce` got.
         self._torn: dict[TopicPartition, BatchRefused] = {}
 
@@ -129,7 +131,24 @@ class MergingRounds(Rounds):
         topic = self._image().topics_by_name.get(one[0])
         if topic is None or uuid_text(topic.topic_id) != sent.offsets.topic_id:
             return None  # a fetch names the topic, so `data` can be of a new one
-        return super()._committed(one, sent, data, free_bytes)
+        found = super()._committed(one, sent, data, free_bytes)
+        if found is not None and self._came_from_target(found):
+            why = "it has records that the target has merged into it, so they would go round for ever. Exclude the topic"
+            self._refuse(one, KafkaError(ErrorCode.INVALID_REQUEST, f"{why} from one of the two mirrors"))
+            return None
+        return found
+
+    def _came_from_target(self, found: CommittedBatches) -> bool:
+        headers = (header for batch in found.batches for record in batch.records for header in record.headers)
+        for site in {value for name, value in headers if name == SITE_HEADER and value}:
+            name = site.decode(errors="replace")
+            if SITE_TOPIC.format(name) in self._image().topics_by_name:
+                if name not in self._is_target:
+                    target_id = self._target.retry(lambda: self._target.metadata([])).cluster_id
+                    self._is_target[name] = read_site(self._own, name).cluster_id == target_id
+                if self._is_target[name]:
+                    return True
+        return False
 
     def _stop(self, partition: TopicPartition, sent: SentPartition) -> None:
         raise MustReconnect  # the next session finds out which of the local records were sent

@@ -262,8 +262,9 @@ class Outgoing:
             failures = 0 if self._session is not None and self._session.has_copied else failures + 1
             if self._session is not None and self._session.partitions:
                 self._former = self._session.partitions
+            first_s = self._settings.fetch_backoff_ms / 1000 if self._settings.mirror_merge else FIRST_RETRY_S
             longest_s = self._settings.mirror_failed_retry_max_backoff_ms / 1000
-            self._is_stopped.wait(growing_pause_s(failures + 1, FIRST_RETRY_S, longest_s))
+            self._is_stopped.wait(growing_pause_s(failures + 1, first_s, longest_s))
 
     def _copy_until_error(self) -> None:
         own, target = own_client(self._services, CLIENT_ID), Client(self._settings.bootstrap)

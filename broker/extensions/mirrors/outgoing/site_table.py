@@ -80,8 +80,10 @@ class SiteTable:
         # The last record that was read or written, and the last sender that this run has written.
         self._last: Record | None = None
         self._written: Sender | None = None
-        # Whether this run's first transaction is among the records so far. Earlier senders may be former disks.
-        self._has_sent = False
+        # Whether the records so far have a sender of this run, and one of this cluster. Senders before those may be
+        # former disks. `_successor` is another cluster that has sent after the last earlier run of this one.
+        self._has_sent = self._has_sent_earlier = False
+        self._successor = ""
         self._twin, self._twin_seen_s = "", -math.inf
 
     @property
@@ -104,7 +106,8 @@ class SiteTable:
 
     def sender(self, sent_ms: int | None) -> Entry:
         """The record that ends a transaction. `sent_ms` is that of `Sender`."""
-        return SENDER_KEY, msgspec.json.encode(msgspec.structs.replace(self._own, sent_ms=sent_ms, twin=self.twin))
+        sender = msgspec.structs.replace(self._own, sent_ms=sent_ms, twin=self.twin)
+        return SENDER_KEY + sender.cluster.encode(), msgspec.json.encode(sender)
 
     def read_all(self, target: Client) -> None:
         """Read the new records, and wait for the open transactions among them. Raises ClientError or KafkaError."""
@@ -114,8 +117,11 @@ class SiteTable:
             found = log.record_at(self._last.offset)
             if found is None or (found.key, found.value) != (self._last.key, self._last.value):
                 # The record was compacted, or the centre has lost it.
-                self.stretches, self._last, self._written, self._has_sent = {}, None, None, False
+                self.stretches, self._last, self._written = {}, None, None
+                self._has_sent = self._has_sent_earlier = False
         self._read(log, end)
+        if self._successor:
+            self._note_twin(self._successor)
 
     def read_new(self, target: Client) -> None:
         """Read what others have committed, without waiting for them. Raises ClientError or KafkaError."""
@@ -146,7 +152,7 @@ class SiteTable:
             self._apply(record)
 
     def _apply(self, record: Record) -> None:
-        if record.key == SENDER_KEY:
+        if (record.key or b"").startswith(SENDER_KEY):
             self._note_sender(decode_sender(record))
         else:
             try:
@@ -165,12 +171,20 @@ class SiteTable:
         # Two nodes of one site can both run the mirror for a moment.
         is_neighbour = sender.cluster == self._own.cluster and sender.node != self._own.node
         if sender.run == self._own.run:
-            self._has_sent = True
-        elif self._has_sent and not is_neighbour:
-            is_new = not self.twin
-            self._twin, self._twin_seen_s = sender.cluster, time.monotonic()
-            if is_new:
-                logger.warning("the mirror %s: %s", self.name, self.warning)
+            self._has_sent, self._successor = True, ""
+        elif self._has_sent:
+            if not is_neighbour:
+                self._note_twin(sender.cluster)
+        elif sender.cluster == self._own.cluster:
+            self._has_sent_earlier, self._successor = True, ""
+        elif self._has_sent_earlier:
+            self._successor = sender.cluster
+
+    def _note_twin(self, cluster_id: str) -> None:
+        is_new = not self.twin
+        self._twin, self._twin_seen_s, self._successor = cluster_id, time.monotonic(), ""
+        if is_new:
+            logger.warning("the mirror %s: %s", self.name, self.warning)
 
 
 class Evidence(IntEnum):

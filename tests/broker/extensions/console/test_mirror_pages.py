@@ -50,6 +50,17 @@ def test_pages_say_what_failed_and_what_the_copy_lacks() -> None:
     assert "Its name is not valid here." in page
 
 
+def test_page_of_a_site_shows_its_warning_and_offers_no_promotion() -> None:
+    settings = {"mirror.direction": "out", "mirror.merge": "true"}
+    mirror = MirrorStatus("north", "centre:9092", warning="two sites have the same name", settings=settings)
+
+    page = mirror_page(mirror, can_change=True)
+
+    assert "wo sites have the same name" in page
+    assert ("Target" in page, "Source" in page, "promote" in page) == (True, False, False)
+    assert "name used twice" in mirrors_page([mirror])
+
+
 @pytest.mark.parametrize("action", ["promote", "failover", "recover"])
 def test_change_that_is_final_needs_the_name_of_the_mirror(action: str) -> None:
     page = plan_page(MirrorPlan("main", action, ".*", ["orders"], [], [], 0))

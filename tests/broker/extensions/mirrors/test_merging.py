@@ -13,7 +13,7 @@ from millstream.broker.client.comparing import Log
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.mirrors import describe_mirror
 from millstream.broker.client.offsets import end_offsets
-from millstream.broker.client.sites import read_site
+from millstream.broker.client.sites import list_sites, read_site
 from millstream.broker.client.topics import add_partitions, delete_topic
 from millstream.broker.extensions.backup import create_backup, restore_backup
 from millstream.broker.extensions.mirrors.outgoing.topics import partition_counts
@@ -198,6 +198,68 @@ def test_two_sites_with_one_name_are_noticed_and_lose_nothing(start, site, centr
     for each in (site, twin):
         wait_until(lambda each=each: "two sites have the same name" in each.status().warning)
     wait_until(lambda: "two sites have the same name" in listed(centre, capfd))
+
+
+def test_sites_with_one_name_are_noticed_when_they_never_run_together(start, site, centre):
+    site.create(TOPIC, "A")
+    site.merge(centre)
+    site.wait_until_sent()
+    site.stop()
+    twin = start("twin")
+    twin.create(TOPIC, "a")
+    twin.merge(centre)
+    twin.wait_until_sent()
+    assert not twin.status().warning
+    twin.stop()
+    site.start()
+    site.send("B")
+
+    assert letters(centre) == "AaB"
+    assert twin.services.cluster_id in read_site(centre.client, "north").problem
+
+
+def test_records_are_passed_on_to_a_further_centre_but_never_back(start, site, centre):
+    head = start("head")
+    site.create(TOPIC, "A")
+    site.merge(centre)
+    site.wait_until_sent()
+    centre.merge(head, "region")
+    centre.wait_until_sent()
+    [[record]] = arrived(head)
+    assert record.headers == [("mirror.site", b"north"), ("mirror.site", b"region")]
+    assert [each.name for each in list_sites(head.client)] == ["region"]
+
+    centre.merge(site, "back")
+    wait_until(lambda: any("go round" in each.reason for each in centre.partitions()))
+    assert letters(site) == "A"
+
+
+def test_site_goes_on_when_the_centre_loses_its_topic_and_starts_again_when_it_loses_its_disk(site, centre):
+    site.create(TOPIC, "A")
+    site.merge(centre)
+    site.wait_until_sent()
+    delete_topic(centre.client, TOPIC)
+    site.send("B")
+    assert letters(centre) == "B"
+
+    centre.stop()
+    centre.start()
+    site.send("C")
+    assert letters(centre) == "BC"
+
+    for topic in (TOPIC, "mirror-site.north.internal"):
+        delete_topic(centre.client, topic)
+    site.write(TOPIC, "D")
+    wait_until(lambda: partition_counts(centre.client, [TOPIC]) and letters(centre) == "ABCD")
+
+
+def test_site_with_a_registry_must_decline_schemas_and_one_without_need_not(start, capfd):
+    registry = {"schema.registry.enable": "true", "schema.registry.port": "0"}
+    centre, site = start("centre", registry), start("site", registry)
+    assert site.mirrors("create", "north", "--to", centre.bootstrap, "--merge") == 1
+    assert "ids mean other schemas at the centre" in capfd.readouterr().err
+    site.merge(centre, schema_registry_url="")
+    start("plain").merge(centre, "south")
 
 
 def test_clones_of_one_disk_are_noticed_and_send_each_record_once(start, site, centre, tmp_path):

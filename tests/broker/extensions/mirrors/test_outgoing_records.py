@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.extensions.mirrors.outgoing.records import OutgoingBatch, Run, committed_batches
+from millstream.broker.extensions.mirrors.outgoing.records import Form, OutgoingBatch, Run, committed_batches
 from millstream.protocol.messages.fetch import AbortedTransaction, PartitionData
 from millstream.protocol.records import (
     Compression,
@@ -94,3 +94,17 @@ def test_time_of_the_log_is_kept() -> None:
 
 def test_incomplete_batch_is_read_again() -> None:
     assert committed_batches(PartitionData(records=batch(0, 3) + batch(3, 3)[:-1]), 0).next_offset == 3
+
+
+@pytest.mark.parametrize("size", [10, 50_000])
+def test_records_get_the_codec_of_the_mirror(size: int) -> None:
+    stored = batch(0, 2, size=size) + batch(2, 2, size=size, compression=Compression.LZ4)
+    [copied] = committed_batches(PartitionData(records=stored), 0, form=Form(Compression.ZSTD)).batches
+    assert read_batch_header(copied.encode(7, 1, 100)[0]).compression is Compression.ZSTD
+    assert [record.value for record in written(copied)] == [bytes(size)] * 4
+
+
+def test_batches_that_do_not_fit_into_memory_when_decoded_are_left_for_the_next_fetch() -> None:
+    stored = b"".join(batch(first, 10, size=10_000, compression=Compression.GZIP) for first in range(0, 100, 10))
+    found = committed_batches(PartitionData(records=stored), 0, form=Form(Compression.ZSTD), memory_bytes=250_000)
+    assert (found.next_offset, sum(each.count for each in found.batches)) == (30, 30)
