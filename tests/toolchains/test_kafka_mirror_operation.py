@@ -23,6 +23,7 @@ from support.processes.confluent import (
 from support.processes.secure_broker import ALICE, SCRAM_PASSWORD
 from support.toolchains.plain_kafka import PlainKafka
 from support.toolchains.secure_kafka import SecureKafka
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.client.mirrors import MirrorStatus, describe_mirrors
@@ -228,3 +229,17 @@ def test_new_password_copies_nothing_again(tmp_path: Path) -> None:
         produce(plain, "orders")
         mirrored.wait_until_copied("orders")
         assert stored_batches(target.bootstrap, "orders") == stored_batches(plain, "orders")
+
+
+def test_sites_merge_into_kafka_and_one_continues_with_a_new_disk(kafka: PlainKafka) -> None:
+    create_topic(kafka.bootstrap, "merged")
+    for name in ("north", "south", "north"):
+        with millstream.Cluster() as site:
+            site.produce("merged", [name.encode()])
+            assert not run(["mirrors", "create", name, "--to", kafka.bootstrap, "--merge", "-b", site.bootstrap])
+            wait_until(lambda name=name: not run(["mirrors", "sync", name, "-b", site.bootstrap]))
+    wait_until(lambda: len(committed_values(kafka.bootstrap, "merged")) >= 3)
+    records = read_partition(kafka.bootstrap, "merged", isolation_level="read_committed")
+    assert [(each.value(), each.headers()) for each in records] == [
+        (name, [("mirror.site", name)]) for name in (b"north", b"south", b"north")
+    ]

@@ -20,7 +20,6 @@ from __future__ import annotations
 import logging
 import math
 import random
-import sys
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -66,6 +65,8 @@ logger = logging.getLogger(__name__)
 ENTRIES_BYTES_MAX = 64 * 1024
 # The size of the first transaction. Even at 2 KB/s, it is transferred before the transaction expires.
 FIRST_ROUND_BYTES = 64 * 1024
+# The memory for the records of a round, which can be many times their size in the log.
+READ_BYTES_MAX = 64 * 1024 * 1024
 # So many bytes of new records end the pause of `linger.ms`. Beside them, the cost of a transaction is small.
 LINGER_BYTES_MAX = 64 * 1024
 # The pauses before refused records are sent again. They are shorter after errors such as a leader change, which pass
@@ -240,7 +241,7 @@ class Rounds:
         wanted.sort(key=lambda one: self._served.get(one, 0))
         read = {}
         # Small batches are unpacked. The partitions that do not fit any more are the first in the next round.
-        free_bytes = self._lasting.memory.limit(sys.maxsize, 2 / 3)
+        free_bytes = self._lasting.memory.limit(READ_BYTES_MAX, 2 / 3)
         fetched = self._own.retry(partial(self._fetch, {one: partitions[one] for one in wanted}))
         if self._lingers(partitions, fetched):
             return None
