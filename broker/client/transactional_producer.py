@@ -124,8 +124,10 @@ class TransactionalProducer:
         self._connection: Connection | None = None
         self.producer_id, self._producer_epoch = client.retry(self._initialize, interval_s=RETRY_S)
 
-    def add(self, partitions: Set[TopicPartition]) -> Written:
-        """Add partitions to the transaction. Those that cannot be added now are in `refused` of the result."""
+    def add(self, partitions: Set[TopicPartition], needed: TopicPartition | None = None) -> Written:
+        """Add partitions to the transaction. Those that cannot be added now are in `refused` of the result.
+
+        If `needed` is among those, no partition is added."""
         written = Written()
         if new := set(partitions) - self._added:
             # Leave out partitions without a reachable leader, because the transaction could not end until they have
@@ -134,7 +136,7 @@ class TransactionalProducer:
                 written.refuse(one, ErrorCode.LEADER_NOT_AVAILABLE, "the partition has no leader, or does not exist")
             for one, why in self._client.unreachable(new - written.refused.keys()).items():
                 written.refuse(one, ErrorCode.NETWORK_EXCEPTION, why)
-            self._client.retry(lambda: self._add(new, written), interval_s=RETRY_S)
+            self._client.retry(lambda: self._add(new, needed, written), interval_s=RETRY_S)
         return written
 
     def write(self, batches: Mapping[TopicPartition, EncodeBatch], *, extra_wait_s: float = 0.0) -> Written:
@@ -159,6 +161,7 @@ class TransactionalProducer:
         if self._added:
             self._client.retry(self._commit, interval_s=RETRY_S)
             self._added.clear()
+            self._connection = None
 
     def commit_with_offsets(self, group: str, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
         """Commit the transaction with offsets of a group, which may have members. Returns when they are in effect."""
@@ -180,8 +183,8 @@ class TransactionalProducer:
         check(response.error_code, None, about=f"transactional id {self._transactional_id}")
         return response.producer_id, response.producer_epoch
 
-    def _add(self, new: set[TopicPartition], written: Written) -> None:
-        while partitions := new - written.refused.keys() - self._added:
+    def _add(self, new: set[TopicPartition], needed: TopicPartition | None, written: Written) -> None:
+        while needed not in written.refused and (partitions := new - written.refused.keys() - self._added):
             self._add_all(partitions, written)
 
     def _add_all(self, partitions: set[TopicPartition], written: Written) -> None:
@@ -294,7 +297,7 @@ class TransactionalProducer:
         check(response.error_code, None, about=f"cannot commit a transaction of {self._transactional_id}")
 
     def _coordinator(self) -> Connection:
-        """The coordinator is looked up again only after an error, because each request costs a round trip."""
+        """The coordinator is looked up once for a transaction, and again after an error."""
         if self._connection is None or self._client.retrying or not self._connection.is_usable:
             self._connection = self._client.transaction_coordinator(self._transactional_id)
         return self._connection

@@ -133,7 +133,9 @@ class MergingRounds(Rounds):
             return None  # a fetch names the topic, so `data` can be of a new one
         found = super()._committed(one, sent, data, free_bytes)
         if found is not None and self._came_from_target(found):
-            why = "it has records that the target has merged into it, so they would go round for ever. Exclude the topic"
+            why = (
+                "it has records that the target has merged into it, so they would go round for ever. Exclude the topic"
+            )
             self._refuse(one, KafkaError(ErrorCode.INVALID_REQUEST, f"{why} from one of the two mirrors"))
             return None
         return found

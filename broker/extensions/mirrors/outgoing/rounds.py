@@ -382,7 +382,7 @@ class Rounds:
         extra_wait_s = self._extra_wait_s(self._large(batches))
         # Add the table's partition to the transaction first. If that fails, no records are written only to be aborted.
         firsts = [self._destinations(self._at_target(one), found[0]) for one, found in batches.items()]
-        self._require_table(self._producer.add({self._table_partition}.union(*firsts)))
+        self._require_table(self._producer.add({self._table_partition}.union(*firsts), self._table_partition))
         began_s = time.monotonic()
         written: dict[TopicPartition, list[OutgoingBatch]] = {}
         runs: dict[TopicPartition, list[Run]] = {}

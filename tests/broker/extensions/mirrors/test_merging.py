@@ -1,11 +1,13 @@
 """Mirrors of several sites that append to the topics of one centre."""
 
 import json
+import re
 import shutil
 from contextlib import ExitStack
 
 import pytest
 from support.mirrors import QUICK
+from support.mirrors.commands import alter
 from support.thread_node import NOW_MS, ThreadNode
 from support.waiting import wait_until
 
@@ -155,8 +157,8 @@ def test_new_disk_and_new_topic_continue_and_are_not_taken_for_another_site(site
     assert (letters(centre), site.status().warning, read_site(centre.client, "north").problem) == ("ABCDEFG", "", "")
 
 
-@pytest.mark.parametrize("new", ["x", "uvwxyz"])
-@pytest.mark.parametrize("deleted", [0, 1])
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("new", "deleted"), [("uvwxyz", 1), ("uvwxyz", 0), ("x", 1), ("x", 0)])
 def test_restored_disk_sends_exactly_what_the_centre_lacks(site, centre, tmp_path, new, deleted):
     """The backup ends within a transaction, and the new records get the offsets and the epoch of sent ones."""
     site.create(TOPIC, "ABC")
@@ -218,6 +220,7 @@ def test_sites_with_one_name_are_noticed_when_they_never_run_together(start, sit
     assert twin.services.cluster_id in read_site(centre.client, "north").problem
 
 
+@pytest.mark.exhaustive
 def test_records_are_passed_on_to_a_further_centre_but_never_back(start, site, centre):
     head = start("head")
     site.create(TOPIC, "A")
@@ -262,6 +265,7 @@ def test_site_with_a_registry_must_decline_schemas_and_one_without_need_not(star
     start("plain").merge(centre, "south")
 
 
+@pytest.mark.exhaustive
 def test_clones_of_one_disk_are_noticed_and_send_each_record_once(start, site, centre, tmp_path):
     site.create(TOPIC, "12")
     site.merge(centre)
@@ -290,6 +294,22 @@ def test_batch_arrives_once_when_the_centre_first_refuses_a_part_of_it(site, cen
     first, second = ("".join(each.value.decode() for each in records) for records in arrived(centre))
     assert (first.replace(crowded[0].upper(), "", 1), second) == ("".join(crowded) * 10, other)
     assert first.count(crowded[0].upper()) == 1
+
+
+def test_record_that_the_centre_refuses_is_found_and_skipped_alone(site, centre):
+    centre.create(TOPIC, partitions=3)
+    site.create(TOPIC, "ABC", partitions=2)
+    site.write(TOPIC, "X", timestamp=NOW_MS + 1_800_000)
+    site.write(TOPIC, "DE")
+    site.write(TOPIC, "FGH", 1)
+    alter(centre.bootstrap, "topic", TOPIC, "message.timestamp.after.max.ms=0")
+    site.merge(centre)
+
+    wait_until(lambda: [(each.state, each.lag) for each in site.partitions()] == [("FAILED", 3), ("MIRRORING", 0)])
+    [command] = re.findall(r"millstream mirrors (skip [^`]*)`", site.partitions()[0].reason)
+    assert not site.mirrors(*command.split())
+    site.wait_until_sent()
+    assert "".join(sorted(letters(centre))) == "ABCDEFGH"
 
 
 def test_few_records_linger_and_many_do_not(site, centre):
