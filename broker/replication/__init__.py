@@ -22,6 +22,7 @@ from millstream.broker.replication.leases import LeaderLeases
 from millstream.broker.replication.log_checks import LogChecks, damaged_offsets
 from millstream.broker.replication.repair import read_replica
 from millstream.broker.replication.replication import Replication
+from millstream.broker.replication.silent_followers import SilentFollowers
 from millstream.broker.replication.throttle import FOLLOWER, LEADER, ReplicationThrottle, ThrottleSettings
 from millstream.broker.replication.unverified_replicas import (
     DoubtCause,
@@ -44,6 +45,7 @@ __all__ = [
     "LogChecks",
     "Replication",
     "ReplicationThrottle",
+    "SilentFollowers",
     "ThrottleSettings",
     "UnverifiedReplicas",
     "damaged_offsets",

@@ -6,6 +6,7 @@
 | all, no followers | the same |
 | all, with followers | the high watermark of each partition |
 | 1, while another broker may take over | the group commit, and then the high watermark (`cluster/node_status.py`) |
+| 1, while followers are silent | the group commit, and then a sign of life (`replication/silent_followers.py`) |
 
 A group commit covers all partitions, so the request waits for it once. A partition may fail or change its in-sync set
 during that wait. So each append takes an `IsrState`, which records such an event, and the request checks it
@@ -151,11 +152,12 @@ class PendingProduce:
             return  # the group commit has ended only after the handover, because of other partitions
         if error:
             self._wait_failed(place, error)
-        elif state.role is not None and (self.acks == ACKS_ALL or (self.acks and state.role.is_provisional)):
+        elif state.role is not None and self.acks:
             # Other replicas may need the records, too: the in-sync set has changed, or one of them may lead by now.
             self.outstanding += 1
             deadline_ms = self.services.clock.monotonic_ms() + self.timeout_ms
-            state.role.when_committed(end_offset, _bind(self._replicated, place), deadline_ms)
+            wait = state.role.when_committed if self.acks == ACKS_ALL else state.role.when_acknowledged
+            wait(end_offset, _bind(self._replicated, place), deadline_ms)
 
     def _replicated(self, place: int, error: ErrorCode) -> None:
         """Called when the wait for the high watermark of a partition has ended."""

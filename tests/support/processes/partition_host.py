@@ -29,6 +29,7 @@ class StandaloneHost:
     lag_time_max_ms: int = 30_000
     refusal: str = ""
     may_lose_records: bool = False
+    silent_followers: frozenset[int] = frozenset()
     # By node. The others have a machine of their own.
     machines: Mapping[int, str] = field(default_factory=dict)
     unsettled: dict[Partition, None] = field(default_factory=dict)

@@ -1,0 +1,53 @@
+"""Notices that a leader may be cut off, long before its session with the controller ends.
+
+Until then, it would acknowledge acks=1 for records that no successor gets. So acks=1 waits where an in-sync follower
+has been silent for a second, unless the other nodes show that the follower is the one that is gone:
+
+| other followers fetch | a controller answers, or these followers and the leader are most controllers | acks=1 |
+|---|---|---|
+| yes | yes | does not wait |
+| yes | no | waits |
+| no | | waits |
+
+The wait ends with success when the follower fetches again, or leaves the ISR. So a false alarm only delays producers.
+If the session ends first, the leader becomes provisional (`cluster/node_status.py`), and the wait goes on as for that.
+
+Time is counted in ticks, so a pause of the leader is no silence of its followers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+# Twice the default time for which an idle fetch waits at the leader.
+SILENCE_MS = 1000
+
+
+class SilentFollowers:
+    def __init__(self, node_id: int, *, tick_ms: int, heartbeat_interval_ms: int) -> None:
+        self._node_id = node_id
+        self._tick_ms = tick_ms
+        self._unanswered_ms_max = max(SILENCE_MS, 2 * heartbeat_interval_ms)
+        self._unanswered_ms = 0
+        # By follower: the number of its requests, and for how long that has not changed.
+        self._followers: dict[int, tuple[int, int]] = {}
+
+    def controller_answered(self) -> None:
+        self._unanswered_ms = 0
+
+    def tick(
+        self, request_counts: Mapping[int, int], owing: Collection[int], voters: Collection[int]
+    ) -> frozenset[int]:
+        """Returns the followers for which acks=1 must wait.
+
+        `request_counts` is by follower. A follower that is not `owing` has no reason to send a request."""
+        self._unanswered_ms += self._tick_ms
+        former, self._followers = self._followers, {}
+        for node_id, count in request_counts.items():
+            former_count, silent_ms = former.get(node_id, (None, 0))
+            self._followers[node_id] = count, silent_ms + self._tick_ms if count == former_count else 0
+        heard = {node_id for node_id, (_, silent_ms) in self._followers.items() if silent_ms < SILENCE_MS}
+        is_majority = 2 * len({self._node_id, *heard}.intersection(voters)) > len(voters)
+        if heard and (is_majority or self._unanswered_ms <= self._unanswered_ms_max):
+            return frozenset()
+        return frozenset(owing) - heard
