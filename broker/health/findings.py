@@ -44,6 +44,7 @@ class Kind(StrEnum):
     NODE_STARTED_TWICE = "node_started_twice"
     PARTITIONS_OFFLINE = "partitions_offline"
     PARTITIONS_UNDER_MIN_ISR = "partitions_under_min_isr"
+    RETENTION_BLOCKED = "retention_blocked"
     PARTITIONS_UNDER_REPLICATED = "partitions_under_replicated"
     INTERNAL_TOPICS_LACK_REPLICAS = "internal_topics_lack_replicas"
     STORAGE_FAILED = "storage_failed"

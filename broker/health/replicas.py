@@ -60,6 +60,20 @@ def stalled_findings(node_id: int, stalled: Mapping[int, Mapping[Partition, str]
         )
 
 
+def blocked_retention_findings(partitions: PartitionTable) -> Iterator[Finding]:
+    """The finding about leaders that refuse even acks=1, see `partition/min_isr.py`."""
+    if limits := {each: limit for each in partitions.at_limit if (limit := each.reached_limit())}:
+        yield _finding(
+            Kind.RETENTION_BLOCKED,
+            Severity.CRITICAL,
+            f"Node {partitions.node_id} refuses all writes to partitions at their retention limit, because it can "
+            "delete no new records below min.insync.replicas",
+            "Bring the missing nodes back, lower min.insync.replicas, or raise that limit.",
+            partitions.node_id,
+            limits,
+        )
+
+
 def failure_findings(partitions: PartitionTable, failures: StorageFailures) -> Iterator[Finding]:
     """The findings about open replicas that accept no records."""
     node_id = partitions.node_id

@@ -12,7 +12,12 @@ from millstream.broker import replication
 from millstream.broker.durability import Committer, IntervalCommitter, PageCache, durability_of
 from millstream.broker.event_loop.background import BackgroundTasks, WorkerQueue
 from millstream.broker.health.findings import Finding
-from millstream.broker.health.replicas import damage_findings, stalled_findings, unknown_findings
+from millstream.broker.health.replicas import (
+    blocked_retention_findings,
+    damage_findings,
+    stalled_findings,
+    unknown_findings,
+)
 from millstream.broker.health.tiering import tiering_findings
 from millstream.broker.log import LogConfigs
 from millstream.broker.node.core import NodeCore
@@ -148,6 +153,7 @@ class PartitionServices:
         """The health findings about this node's replicas: damaged segments, stalled followers, and the object store."""
         yield from damage_findings(self.table.node_id, self.log_checks.problems())
         yield from stalled_findings(self.table.node_id, self.replication.stalled)
+        yield from blocked_retention_findings(self.table)
         yield from tiering_findings(self.table.node_id, self.tiering)
         if (logs := self._storage.logs).unassigned:
             on_disk = {*map(str, logs.logs.values()), *(f"{topic}-{index}" for topic, index in logs.offline)}

@@ -54,6 +54,11 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "Bring the missing nodes back, or lower `min.insync.replicas`. The warning says where the current value is "
         "configured.",
     ),
+    Kind.RETENTION_BLOCKED: (
+        "Below `min.insync.replicas`, new records can be neither read nor deleted. They have reached the topic's "
+        "retention limit, so writes with `acks=1` and `acks=0` fail, too.",
+        "Bring the missing nodes back, lower `min.insync.replicas`, or raise the limit that the warning names.",
+    ),
     Kind.PARTITIONS_UNDER_REPLICATED: (
         "Replicas are outside the ISR. Clients are not affected yet.",
         "Wait if a node has just started. Otherwise bring the missing nodes back.",

@@ -55,12 +55,12 @@ class Site:
         request = DescribeClusterRequest(unknown_tagged_fields=[(HEALTH_TAG, ALL)])
         return findings_in(self.call(self.broker, request, 0).unknown_tagged_fields)
 
-    def write(self, size=100):
-        """Returns the answer to one record with acks=all."""
+    def write(self, size=100, acks=-1):
+        """Returns the answer to one record."""
         leader = self.nodes.get(self.partition.leader, self.broker)
         records = build_batch([Record(0, self.world.machine("client").clock.now_ms(), b"key", bytes(size), [])])
         topic = TopicProduceData(name=TOPIC, partition_data=[PartitionProduceData(index=0, records=records)])
-        response = self.call(leader, ProduceRequest(acks=-1, timeout_ms=5000, topic_data=[topic]), 9)
+        response = self.call(leader, ProduceRequest(acks=acks, timeout_ms=5000, topic_data=[topic]), 9)
         return response.responses[0].partition_responses[0]
 
     def accepts_writes(self):

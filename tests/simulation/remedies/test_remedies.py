@@ -35,6 +35,9 @@ REMEDIES = {
     Kind.NODE_STARTED_TWICE: [nodes.copy_of_a_node_is_stopped, nodes.original_of_a_copied_node_is_stopped],
     Kind.PARTITIONS_OFFLINE: [nodes.only_replica_is_started, nodes.outdated_replica_is_elected],
     Kind.PARTITIONS_UNDER_MIN_ISR: [nodes.missing_replica_is_started, nodes.minimum_is_lowered],
+    Kind.RETENTION_BLOCKED: [
+        "simulation/replication/test_below_the_minimum.py::test_writes_resume_after_each_remedy_of_the_warning"
+    ],
     Kind.PARTITIONS_UNDER_REPLICATED: [nodes.node_is_started],
     Kind.INTERNAL_TOPICS_LACK_REPLICAS: [data.replicas_are_added],
     Kind.STORAGE_FAILED: [f"{DISKS}::test_storage_failed", disks.node_is_restarted_after_a_failed_sync],

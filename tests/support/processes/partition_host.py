@@ -33,6 +33,7 @@ class StandaloneHost:
     # By node. The others have a machine of their own.
     machines: Mapping[int, str] = field(default_factory=dict)
     unsettled: dict[Partition, None] = field(default_factory=dict)
+    at_limit: dict[Partition, None] = field(default_factory=dict)
     first_batches: FirstBatches = field(default_factory=FirstBatches)
 
     def __post_init__(self) -> None:
