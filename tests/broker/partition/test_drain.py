@@ -163,6 +163,7 @@ def test_held_batches_are_appended_in_order_when_the_handover_is_cancelled(scrip
     assert drain.orders.stored() == [b"earlier", b"0", b"1", b"2"]
     drain.follower.acknowledge(4)
     assert [errors_of(each) for each in calls] == [[ErrorCode.NONE]] * 3
+    drain.node.run(0.25)  # the next tick notices that the follower is no longer silent
     assert drain.orders.produce(batch(b"alone"), acks=1).error is ErrorCode.NONE
 
 
