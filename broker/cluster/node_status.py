@@ -118,7 +118,8 @@ class NodeStatus:
         self._disk = DiskWatch(session_timeout_ms=session_timeout_ms, tick_ms=tick_ms)
         self._seen = Observation(math.inf)
         self._answer = Answer(-math.inf)
-        self._answered_s = -math.inf
+        # When the last heartbeat that counts for the session was sent.
+        self.answered_s = -math.inf
         self._due_offset = self._overtaken_ms = 0
         self.state = Status.STARTING
         # Grows with every reason to believe that leadership may move.
@@ -131,7 +132,7 @@ class NodeStatus:
 
     def joined(self, sent_s: float) -> None:
         """The broker is unfenced, so the heartbeat of `sent_s` counts even if its response is still on its way."""
-        self._answered_s = max(self._answered_s, sent_s)
+        self.answered_s = max(self.answered_s, sent_s)
         self._enter(self._confirmed, Status.STARTING)
 
     def tick(self, seen: Observation) -> None:
@@ -150,7 +151,7 @@ class NodeStatus:
         if seen.has_successors and self._has_expired:
             self.doubts += 1
             self._enter(Status.UNCONFIRMED, *_CONFIRMED, *_LEAVING)
-            if self._answered_s <= self._ticks_s[-1 - self._isolation_ticks]:
+            if self.answered_s <= self._ticks_s[-1 - self._isolation_ticks]:
                 self._enter(Status.ISOLATED, Status.UNCONFIRMED)
 
     def _count_missed_ticks(self) -> None:
@@ -164,7 +165,7 @@ class NodeStatus:
         return self._session_s / 2 <= to_s - from_s < math.inf
 
     def controller_answered(self, answer: Answer) -> None:
-        self._answer, self._answered_s = answer, max(self._answered_s, answer.sent_s)
+        self._answer, self.answered_s = answer, max(self.answered_s, answer.sent_s)
         self.doubts += answer.is_fenced or answer.wants_handover
         if answer.is_fenced:
             self._enter(Status.UNCONFIRMED, *_CONFIRMED, *_LEAVING)
@@ -258,7 +259,7 @@ class NodeStatus:
 
     def is_waking(self, now_s: float) -> bool:
         """Whether this node may have been replaced during a recent pause. Requests can precede its next tick."""
-        is_unconfirmed = self.state is Status.UNCONFIRMED or now_s - self._answered_s >= self._session_s
+        is_unconfirmed = self.state is Status.UNCONFIRMED or now_s - self.answered_s >= self._session_s
         if not (is_unconfirmed and self._seen.has_successors):
             return False
         return any(self._is_pause(*gap) for gap in pairwise([*self._ticks_s, now_s][-2 - GRACE_TICKS :]))
@@ -277,7 +278,7 @@ class NodeStatus:
 
     @property
     def _has_expired(self) -> bool:
-        return self._ticks_s[-1] - self._answered_s >= self._session_s
+        return self._ticks_s[-1] - self.answered_s >= self._session_s
 
     @property
     def _confirmed(self) -> Status:

@@ -12,11 +12,11 @@ uncommitted segment. The log is then as large or as old as it would be with all 
 from __future__ import annotations
 
 from millstream.broker.log import PartitionLog
-from millstream.broker.platform.clock import Clock
+from millstream.broker.platform.clock import ExpiryClock
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 
-def reached_limit(log: PartitionLog, high_watermark: int, clock: Clock) -> str:
+def reached_limit(log: PartitionLog, high_watermark: int, clock: ExpiryClock) -> str:
     """The retention setting that would delete the first segment with uncommitted records, or "".
 
     The active segment does not count, because it may be nearly empty. Raises StorageError."""

@@ -17,6 +17,7 @@ Time is counted in ticks, so a pause of the leader is no silence of its follower
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Mapping
 
 # Twice the default time for which an idle fetch waits at the leader.
@@ -28,12 +29,14 @@ class SilentFollowers:
         self._node_id = node_id
         self._tick_ms = tick_ms
         self._unanswered_ms_max = max(SILENCE_MS, 2 * heartbeat_interval_ms)
-        self._unanswered_ms = 0
+        self._answered_s, self._unanswered_ms = -math.inf, 0
         # By follower: the number of its requests, and for how long that has not changed.
         self._followers: dict[int, tuple[int, int]] = {}
 
-    def controller_answered(self) -> None:
-        self._unanswered_ms = 0
+    def controller_answered(self, answered_s: float) -> None:
+        """The time stands still on an active controller that is cut off, although it answers itself."""
+        if answered_s > self._answered_s:
+            self._answered_s, self._unanswered_ms = answered_s, 0
 
     def tick(
         self, request_counts: Mapping[int, int], owing: Collection[int], voters: Collection[int]

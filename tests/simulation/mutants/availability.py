@@ -13,7 +13,7 @@ from millstream.broker.cluster.disk_watch import DiskWatch
 from millstream.broker.controller import remedies
 from millstream.broker.metadata_log import RaftQuorum
 from millstream.broker.network.peer_watch import PeerWatch
-from millstream.broker.replication import leases
+from millstream.broker.replication import leases, silent_followers
 from simulation.invariants.availability import (
     Availability,
     a_leader_that_is_cut_off_stops_within_a_session,
@@ -54,6 +54,7 @@ def leaders_need_no_lease(patch: pytest.MonkeyPatch) -> None:
 
 def controllers_renew_their_own_session(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(RaftQuorum, "confirmed_s", lambda quorum: math.inf)
+    patch.setattr(silent_followers, "SILENCE_MS", math.inf)  # it would hide the bug
 
 
 MUTANTS = (

@@ -40,9 +40,9 @@ def start(site, replicas, settings=None, **arguments):
     site.world.run_for(2)
 
 
-def start_with_voters(site, leader, settings=None):
-    """Three nodes with both roles. Returns the leader and its followers, the active controller first."""
-    start(site, "1:2:3", settings)
+def start_with_voters(site, leader, **layout):
+    """Nodes with both roles. Returns the leader and its followers, the active controller first."""
+    start(site, "1:2:3", **layout)
     nodes = sorted(site.nodes.values(), key=lambda each: not each.quorum.is_leader)
     chosen = nodes.pop(0 if leader == "controller" else 1)
     site.run(f"millstream topics delete {TOPIC} --yes")
@@ -121,6 +121,16 @@ def test_leader_waits_when_it_is_cut_off_with_one_of_its_followers(site):
     cut(site, [site.nodes[1], site.nodes[2]], [site.nodes[3], site.nodes[4]])
 
     assert acknowledged(write_for(site, site.nodes[1], 6)) <= LOST_MAX
+
+
+@pytest.mark.exhaustive
+def test_active_controller_waits_when_it_is_cut_off_with_one_of_its_followers(site):
+    leader, follower, *majority = start_with_voters(site, "controller", nodes=5)
+
+    cut(site, [leader, follower], majority)
+
+    # The last heartbeat that the majority has confirmed may be answered only after the cut.
+    assert acknowledged(write_for(site, leader, 6)) <= LOST_MAX + 5
 
 
 @pytest.mark.exhaustive
