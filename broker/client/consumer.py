@@ -66,7 +66,8 @@ class Progress:
 
     With `read_committed`, records of open and aborted transactions are not read. A fetch returns up to
     `partition_bytes` from each partition, but at least one batch. A batch is skipped without decoding if `is_wanted`
-    returns False for its header. A block has at most `block_records_max` records.
+    returns False for its header. A block has at most `block_records_max` records. `replica` is the node to read
+    from, instead of the leaders.
 
     Reading ends when it has waited for longer than `idle_s_max` for a batch. While a quota holds the answers back, that
     time does not count. Reading fails instead if this lasts for longer than `throttled_s_max`.
@@ -77,6 +78,7 @@ class Progress:
     read_committed: bool = False
     partition_bytes: int = PARTITION_BYTES
     is_wanted: Callable[[BatchHeader], bool] | None = None
+    replica: int | None = None
     fetched_bytes: int = 0
     idle_s: float = 0.0
     idle_s_max: float = math.inf
@@ -135,7 +137,8 @@ def _fetch(
     client: Client, progress: Progress, partitions: list[TopicPartition]
 ) -> list[tuple[TopicPartition, PartitionData]]:
     responses = []
-    for connection, led in client.by_leader(partitions):
+    replica = progress.replica
+    for connection, led in client.by_leader(partitions) if replica is None else [(client.broker(replica), partitions)]:
         positions = {one: progress.positions[one] for one in led}
         fetched = fetch(
             connection,

@@ -11,8 +11,8 @@ from millstream.protocol.messages.topics import DeleteRecordsResponse
 
 # Explanations by error code, because DeleteRecords responses have no messages.
 _REASONS = {
-    ErrorCode.POLICY_VIOLATION: "the topic is only compacted. Delete single keys with `millstream produce "
-    "--tombstones`, or set cleanup.policy=compact,delete",
+    ErrorCode.POLICY_VIOLATION: "the topic is only compacted. Delete single keys with `millstream records "
+    "erase`, or set cleanup.policy=compact,delete",
     ErrorCode.INVALID_TOPIC_EXCEPTION: "records of internal topics cannot be deleted",
     ErrorCode.TOPIC_AUTHORIZATION_FAILED: "you need the permission to delete the topic",
 }

@@ -31,3 +31,18 @@ def node(node_of_module):
     The tests of a file share it. A test that fails its disk or replaces a service starts its own `scripted_node`."""
     yield node_of_module
     node_of_module.reset()
+
+
+@pytest.fixture
+def message(capfd):
+    """Runs a command, checks its exit code, and returns its messages."""
+    from millstream.broker.tools.cli.app import run
+
+    def call(*arguments, code=0):
+        capfd.readouterr()
+        exit_code = run([str(argument) for argument in arguments])
+        output = capfd.readouterr()
+        assert exit_code == code, output.err
+        return output.out + output.err
+
+    return call

@@ -12,6 +12,7 @@ from support.waiting import pause_after, wait_until
 KEY, VALUE = b"customer-7", b"ada.lovelace@example.org"
 SHORT = {
     "log.cleaner.backoff.ms": "100",
+    "log.cleaner.max.compaction.lag.ms": "2000",
     "log.cleaner.delete.retention.ms": "100",
     "log.flush.offset.checkpoint.interval.ms": "100",
 }
@@ -29,10 +30,9 @@ def files_with(text, directory):
 @pytest.mark.timeout(1500)
 @pytest.mark.parametrize("settings", [SHORT, {}], ids=["short periods", "defaults"])
 def test_erased_value_leaves_every_file_and_new_backups(tmp_path, settings):
-    places = {"lag.ms=60000": "lag.ms=100"} if settings else {}
     with (
         ClusterProcess(tmp_path / "nodes", settings=settings) as cluster,
-        Page("../reference/guarantees.md", tmp_path, cluster.bootstrap, places, heading="Erase a key") as page,
+        Page("../reference/guarantees.md", tmp_path, cluster.bootstrap, {}, heading="Erase a key") as page,
     ):
         directories = [node.data_directory for node in cluster.nodes.values()]
         page.shell(
@@ -43,7 +43,7 @@ def test_erased_value_leaves_every_file_and_new_backups(tmp_path, settings):
             lambda: all({path.suffix for path in files_with(VALUE, each)} == {".log", ".wal"} for each in directories)
         )
 
-        page.run_through("--tombstones")
+        page.run_through("records erase")
 
         began_s = time.monotonic()
         while files_with(KEY if settings else VALUE, tmp_path):  # the tombstone stays for delete.retention.ms

@@ -26,7 +26,7 @@ SUMMARIES: Mapping[str, str] = {
     "bench": "Measure the throughput and latency of a Kafka-compatible broker, and check for lost records.",
     "apply": "Create the topics, settings, schemas, mirrors, users and seed data of a set-up file.",
     "topics": "List, create, describe, alter, empty and delete topics.",
-    "records": "Delete records up to an offset or a time.",
+    "records": "Delete records up to an offset or a time, or erase a key.",
     "configs": "List, describe and alter the configuration of topics, brokers, groups and loggers.",
     "config": "Print a complete example configuration.",
     "groups": "List, describe and delete groups of consumers and applications, and reset their offsets.",

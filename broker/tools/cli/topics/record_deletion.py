@@ -1,8 +1,9 @@
-"""`millstream records delete` and `millstream topics empty`: delete the first records of partitions."""
+"""`millstream records delete` and `topics empty` delete the first records of partitions, and `records erase` a key."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -12,14 +13,18 @@ from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, first_offsets, offsets_at
 from millstream.broker.client.records import delete_records
+from millstream.broker.number_types import NumberType
 from millstream.broker.state_topics import StateChange, warn_of_change
-from millstream.broker.tools.cli.options import Json, Yes, confirm, named_partitions, parse_time_ms
+from millstream.broker.tools.cli.options import Json, SchemaRegistry, Yes, confirm, named_partitions, parse_time_ms
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
-from millstream.broker.tools.cli.output import counted, raise_all, say, show_json, show_rows, warn
+from millstream.broker.tools.cli.output import counted, raise_all, say, show_json, show_result, show_rows, warn
 from millstream.broker.tools.cli.partitions.reassignment_files import read_offsets
+from millstream.broker.tools.cli.plans import ask_always
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
-app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="Delete records up to an offset or a time.")
+app = typer.Typer(
+    cls=KafkaGroup, no_args_is_help=True, help="Delete records up to an offset or a time, or erase a key."
+)
 
 # The offset that means "delete all records", as in the files of kafka-delete-records.
 END = -1
@@ -28,11 +33,6 @@ CONFIRMATION = "delete records"
 POLICY = "cleanup.policy"
 
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would be deleted.")]
-
-
-@app.callback()
-def _group() -> None:
-    """Without a callback, typer would remove the name `delete`, because it is the only subcommand."""
 
 
 @app.command("delete", cls=KafkaCommand)
@@ -83,6 +83,47 @@ def delete(
         else:
             offsets = dict.fromkeys(wanted, to_offset or 0)
     _delete(client, offsets, dry_run=dry_run, yes=yes, as_json=as_json)
+
+
+@app.command("erase")
+def erase(
+    client: Client,
+    topic: Annotated[str, typer.Argument(help="Name of a compacted topic.")],
+    key: Annotated[str, typer.Option("--key", "-k", help="The key, as for `millstream consume --key`.")],
+    key_type: Annotated[
+        NumberType | None,
+        typer.Option("--key-type", metavar="TYPE", help=f"Keys are big-endian numbers: {', '.join(NumberType)}."),
+    ] = None,
+    schema_registry: SchemaRegistry = None,
+    dry_run: DryRun = False,
+    yes: Yes = False,
+    as_json: Json = False,
+) -> None:
+    """Erase all values of one key from a compacted topic.
+
+    Finds the key in every partition, asks for a confirmation, and writes tombstones. It ends when no replica returns
+    one of these values any more, or fails after ten minutes. Meanwhile the topic has a lower max.compaction.lag.ms.
+
+    \b
+    Example:
+      millstream records erase customers --key customer-7
+    """
+    # Imported late: these load the producer, and the encoders of schemas.
+    from millstream.broker.operations.erasure import plan_erasure
+    from millstream.broker.tools.cli.records.key_search import KeySearch
+
+    search = KeySearch(client, key, key_type, schema_registry)
+    plan = plan_erasure(client, topic, partial(search.select, topic))
+    if not plan.found:
+        search.explain_empty_result()
+    elif not dry_run:
+        warn_of_change(topic, StateChange.DELETE_RECORDS, warn)
+    ask_always(plan, "erase", yes=yes or dry_run)
+    if plan.found and not dry_run:
+        plan.apply(client, say)
+    rows = [{"topic": topic, "partition": index, "values": each.values} for index, each in sorted(plan.found.items())]
+    message = "This was a dry run. To erase the key, leave out --dry-run." if dry_run else "The values are erased."
+    show_result({"executed": not dry_run, "partitions": rows}, message if rows else "", as_json=as_json)
 
 
 def empty(
@@ -167,7 +208,7 @@ def _refusals(client: Client, topics: list[str]) -> list[KafkaError]:
         elif policy is not None and policy.value and "delete" not in policy.value:
             reason = (
                 f"{POLICY} of {topic} does not include delete, so nothing was deleted. Delete single keys with "
-                f"`millstream produce --tombstones`, or run `millstream configs alter topic {topic} --set "
+                f"`millstream records erase`, or run `millstream configs alter topic {topic} --set "
                 f"{POLICY}=compact,delete`. Then retention.ms and retention.bytes delete records too"
             )
             refusals.append(KafkaError(ErrorCode.POLICY_VIOLATION, reason))
