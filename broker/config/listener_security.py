@@ -54,7 +54,7 @@ _USED_BY = {"sasl.oauthbearer.": "oauthbearer", "sasl.kerberos.": "gssapi"}
 # Java providers that are chosen for speed, or come with a JVM. They protect no better than OpenSSL.
 _ORDINARY_PROVIDER = re.compile(r"(?!.*fips).*(conscrypt|openssl|corretto|openjsse|ibmjsse)", re.I)
 # A password may contain an unescaped slash. Then the text after the colon is no port.
-_LOGIN_IN_URL = re.compile(r"https?://([^/]*|[^/:\[]*:(?![0-9]*/).*)@", re.I)
+_LOGIN_IN_URL = re.compile(r"https?://([^/?]*|[^/?:\[]*:(?![0-9]*/).*)@", re.I)
 _DEFINITIONS = definitions_of(SecuritySettings)
 # The definitions of the connection limits that can be set per listener. They apply in addition to the broker's limits.
 _LIMITS = {

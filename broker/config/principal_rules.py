@@ -22,6 +22,8 @@ _PART = r"((?:\\.|[^\\/])*)"
 _RULE = re.compile(rf"\s*(?:(DEFAULT)|RULE:{_PART}/{_PART}/([LU]?))\s*(?:,|$)", re.DOTALL)
 # The parts of a replacement that Java's `Matcher.appendReplacement` interprets.
 _REFERENCE = re.compile(r"\\(?P<escaped>.)|\$(?P<digits>[0-9]+)|\$\{(?P<name>\w+)\}|[$\\]", re.DOTALL)
+# How sed and Python insert a group.
+_OTHER_REFERENCE = re.compile(r"\\(?:[0-9]|g<)")
 # What `compile_pattern` reads otherwise than Java: a class within a class, an intersection, the flag U, some escapes.
 _ESCAPES = r"\\[0v]|\\[1-7][0-7]|\\b\{g\}"
 _UNLIKE_JAVA = re.compile(
@@ -133,7 +135,7 @@ def _wrong_reference(replacement: str, pattern: Pattern[str], *, keeps_numbers: 
     inserts_group = any(_group_of(each, pattern) for each in references)
     for each in references:
         if each["escaped"]:
-            is_text = inserts_group or not each["escaped"].isalnum()  # sed and Python write \1
+            is_text = inserts_group or not _OTHER_REFERENCE.match(replacement, each.start())
         else:
             is_text = inserts_group and keeps_numbers and each["digits"] is not None
         if not is_text and _group_of(each, pattern) is None:

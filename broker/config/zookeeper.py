@@ -1,8 +1,8 @@
 """Refuses a broker that expects to find other brokers through ZooKeeper.
 
 Millstream never connects to ZooKeeper, so each such broker would begin a cluster of its own, with a part of the
-records. A node sees only its own settings. If they merely look like those of a cluster, the user removes
-zookeeper.connect.
+records. A node sees only its own settings, and the split could not be undone. So a broker is refused if it asks for
+several replicas, or is not the first of a series. The first one starts, because it is then alone.
 """
 
 from __future__ import annotations
@@ -61,13 +61,22 @@ def _sign_of_other_brokers(config: BrokerConfig, texts: Mapping[str, str], host:
     for key in _REPLICA_COUNTS:
         if key in texts and (replicas := getattr(config, key.replace(".", "_"))) > 1:
             return f"{key}={replicas}"
-    if config.node_id not in _FIRST_IDS:
-        return f"its id {config.node_id}"
     # Kafka's default is three replicas of the offsets, so the settings of a single broker usually lower it.
+    is_set_up_alone = _OFFSETS_REPLICAS in texts
+    if config.node_id not in _FIRST_IDS and (_is_later(config.node_id) or not is_set_up_alone):
+        return f"its id {config.node_id}"
     numbered = _NUMBERED_HOST.fullmatch(host)
-    if numbered and (int(numbered["number"]) > 1 or _OFFSETS_REPLICAS not in texts):
+    if numbered and (number := int(numbered["number"])) != 1 and (_is_later(number) or not is_set_up_alone):
         return f"its host name {host}"
+    has_id = "node.id" in texts or ("broker.id" in texts and int(texts["broker.id"]) >= 0)
+    if "," in texts[ZOOKEEPER_CONNECT] and not has_id and not is_set_up_alone:
+        return "an ensemble of ZooKeepers that is to choose its id"
     return ""
+
+
+def _is_later(number: int) -> bool:
+    """Whether a series has begun before this number, such as 1, 2 or 101, 102."""
+    return number % 10 > 1
 
 
 def _cluster_settings(config: BrokerConfig, host: str) -> dict[str, str]:

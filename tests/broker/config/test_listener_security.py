@@ -110,7 +110,7 @@ def test_address_of_the_identity_provider_is_refused_when_it_has_a_login(key) ->
         with pytest.raises(ConfigError, match="remove the login") as refusal:
             config(**{key: f"https://{login}@id/keys"})
         assert "cret" not in str(refusal.value)
-    for url in ("https://id:8443/keys/app@project", "https://[::1]/a@b", "file:///keys/a@b"):
+    for url in ("https://id:8443/keys/app@project", "https://[::1]/a@b", "https://id?user=a@b", "file:///keys/a@b"):
         config(**{key: url})
 
 

@@ -30,6 +30,7 @@ KAFKAS = (
         (r"RULE:\QCN=\E([\p{L}\d]+)/$1/", "CN=Zoë1", "Zoë1"),
         ("RULE:^CN=(?<user>[^,]+)(,OU=(?<unit>.*))?$/${user}1.${unit}/", "CN=bob,OU=sales", "bob1.sales"),
         ("RULE:^CN=(?<user>[^,]+)(,OU=(?<unit>.*))?$/${user}${unit}/", "CN=bob", "bob"),
+        (r"RULE:^CN=.*$/\guest/", "CN=alice", "guest"),
         (r"RULE:^CN=([\[a-z&]+)\\0$/$1\0\$/", r"CN=a&[\0", "a&[0$"),
         ("RULE:^.*$/guest/", "CN=a", "guest"),
         ("RULE:(.*)/$1/L", "CN=a", "cn=a"),

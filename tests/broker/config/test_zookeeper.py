@@ -5,6 +5,8 @@ import pytest
 from millstream.broker.config import ConfigError, load_config
 
 SINGLE = {"KAFKA_ZOOKEEPER_CONNECT": "zoo:2181", "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://kafka:9092"}
+ONE_REPLICA = {"KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "1"}
+ENSEMBLE = {"KAFKA_ZOOKEEPER_CONNECT": "zoo1:2181,zoo2:2181,zoo3:2181/kafka"}
 
 
 def refusal_of(environ):
@@ -26,8 +28,17 @@ def refusal_of(environ):
         ({"KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "3"}, True),
         ({"KAFKA_MIN_INSYNC_REPLICAS": "2"}, True),
         ({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://127.0.0.2:9092"}, False),
-        ({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://k1:9092"}, True),
-        ({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://k1:9092", "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "1"}, False),
+        ({"KAFKA_BROKER_ID": "100"}, True),
+        ({"KAFKA_BROKER_ID": "100"} | ONE_REPLICA, False),
+        ({"KAFKA_BROKER_ID": "102"} | ONE_REPLICA, True),
+        ({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://k0:9092"}, True),
+        ({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://k0:9092"} | ONE_REPLICA, False),
+        ({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://k1:9092"}, False),
+        ({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://k2:9092"} | ONE_REPLICA, True),
+        (ENSEMBLE, True),
+        (ENSEMBLE | {"KAFKA_BROKER_ID": "-1"}, True),
+        (ENSEMBLE | {"KAFKA_BROKER_ID": "1"}, False),
+        (ENSEMBLE | ONE_REPLICA, False),
     ],
 )
 def test_broker_is_refused_only_when_its_settings_suggest_other_brokers(changes, expects_others):
@@ -47,6 +58,7 @@ def test_printed_variables_give_all_brokers_the_same_voters(prefix, first_id):
         environ = {
             f"{prefix}BROKER_ID": str(node_id),
             f"{prefix}ZOOKEEPER_CONNECT": "zoo:2181",
+            f"{prefix}DEFAULT_REPLICATION_FACTOR": "3",
             f"{prefix}LISTENERS": f"PLAINTEXT://{host}:9092",
         }
 
