@@ -11,6 +11,7 @@ from millstream.broker.config.listener_security import (
     security_of,
 )
 from millstream.broker.config.listeners import Listener
+from millstream.broker.config.node_settings import OF_CONTROLLER
 from millstream.broker.config_errors import ConfigError
 
 
@@ -21,6 +22,7 @@ def check_further_listeners(
 
     Raises ConfigError if it is weaker only because its settings are missing."""
     warnings = []
+    names = [name for name in names if name != OF_CONTROLLER]  # the user has not configured that one
     for listener in [each for each in listeners if each.name in names[1:]]:
         first = security_of(names[0], protocol_map.get(names[0], "PLAINTEXT"), texts)
         own = security_of(listener.name, listener.security_protocol, texts)

@@ -21,6 +21,8 @@ NODE_ID_STEP = 1000
 PROCESSES_DIRECTORY = "processes"
 # The name of the listener on which the processes of `serve --processes N` talk to each other. Clients do not use it.
 BETWEEN_PROCESSES = "PROCESSES"
+# The listener on which they reach the controller in process 0.
+OF_CONTROLLER = "PROCESSES_CONTROLLER"
 # The settings that name topics and other things for a broker to create when it starts.
 SETUP_FILE, CREATE_TOPICS = "setup.file", "create.topics"
 SETUP_KEYS = (SETUP_FILE, CREATE_TOPICS)

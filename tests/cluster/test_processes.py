@@ -204,7 +204,10 @@ def test_service_ends_with_the_exit_status_of_a_process_that_refuses_its_start(t
 
 
 @pytest.mark.exhaustive
-def test_clients_of_a_secured_service_log_in_and_its_processes_need_no_settings_for_it(tmp_path: Path) -> None:
+@pytest.mark.parametrize("has_controller_listener", [True, False])
+def test_clients_of_a_secured_service_log_in_and_its_processes_need_no_settings_for_it(
+    tmp_path: Path, has_controller_listener: bool
+) -> None:
     login = "org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=secret user_alice=secret;"
     settings = {
         "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT",
@@ -213,7 +216,15 @@ def test_clients_of_a_secured_service_log_in_and_its_processes_need_no_settings_
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "super.users": "User:admin",
     }
-    with Service(tmp_path, 2, **settings) as service:
+    service = Service(tmp_path, 2, **settings)
+    if has_controller_listener:
+        [port] = free_ports(1)
+        service.settings |= {
+            "listeners": f"PLAINTEXT://127.0.0.1:{service.port},CONTROLLER://127.0.0.1:{port}",
+            "controller.listener.names": "CONTROLLER",
+            "controller.quorum.voters": f"1@127.0.0.1:{port}",
+        }
+    with service:
         client = {"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": "PLAIN", "sasl_password": "secret"}
         admin = confluent.producer(service.bootstrap, sasl_username="admin", **client)
         records = [{"value": b"%d" % number, "key": b"%d" % number} for number in range(20)]

@@ -24,6 +24,7 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.health.disk import nearly_full_bytes
 from millstream.broker.node.security import peer_security
 from millstream.broker.platform.data_directory import DiskSpace, disk_space
+from millstream.broker.security.tls import client_context
 from millstream.broker.text import size_text
 from millstream.broker.tools.cli.app import exit_code_of
 from millstream.broker.tools.cli.cluster.findings import fenced_brokers
@@ -66,8 +67,8 @@ def _run(task: Mapping[str, Any]) -> None:
     config = BrokerConfig.from_properties(task["settings"])
     assert config.inter_broker_listener_name is not None, "process 0 is a broker"
     listener = config.security_of(config.inter_broker_listener_name)
-    # The listener between processes has no TLS.
-    security = peer_security(listener, None, listener.settings.sasl_mechanism_inter_broker_protocol)
+    context = client_context(listener.settings) if listener.uses_tls else None
+    security = peer_security(listener, context, listener.settings.sasl_mechanism_inter_broker_protocol)
     host, port = task["address"]
     client = Client(Bootstrap([(host, port)], TIMEOUT_S, security))
     if task["removes"]:

@@ -9,7 +9,8 @@
 
 A cluster of several machines configures how its nodes reach each other. A single machine does not, so its processes get
 two listeners on 127.0.0.1 that nobody else needs: one for the controller, and one between the brokers. If clients have
-to log in, so do the processes, with a password that is new at each start.
+to log in, so do the processes, with a password that is new at each start. `own_connections.py` decides this for a
+machine that has a controller listener.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from millstream.broker.config.listeners import Listener, first_of_each_name, nam
 from millstream.broker.config.node_settings import (
     BETWEEN_PROCESSES,
     NODE_ID_STEP,
+    OF_CONTROLLER,
     PROCESSES_DIRECTORY,
     PROCESSES_MAX,
     SETUP_KEYS,
@@ -34,7 +36,6 @@ from millstream.protocol.config_numbers import ConfigSource
 
 NODE_ID_MAX = 2**31 - 1
 LOOPBACK = "127.0.0.1"
-OF_CONTROLLER = "PROCESSES_CONTROLLER"
 PLAIN_MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule"
 
 _QUORUM = ("controller.quorum.voters", "controller.quorum.bootstrap.servers")
@@ -92,20 +93,23 @@ def _is_of_a_node(path: str) -> bool:
 
 
 def plan_processes(
-    config: BrokerConfig, count: int, *, former: Sequence[int] = (), controller_port: int
+    config: BrokerConfig, count: int, *, former: Sequence[int] = (), controller_port: int, own_connections: bool = False
 ) -> list[ProcessPlan]:
     """One plan for each of `count` processes, and for the `former` ones, which are about to leave.
 
-    `controller_port` is a free port on 127.0.0.1. Raises ConfigError if the processes could not run together."""
+    `controller_port` is a free port on 127.0.0.1. With `own_connections`, the processes use it although the node has a
+    controller listener. Raises ConfigError if the processes could not run together."""
     if not config.is_broker:
         raise ConfigError("processes needs process.roles with broker: a controller uses only one", key="processes")
     static = config.layers[ConfigSource.STATIC_BROKER]
     common = {key: value for key, value in static.items() if key not in _OWN}
-    common.setdefault("broker.machine", f"node-{config.node_id}")
-    if config.is_controller and not config.controller_listeners:
+    common["broker.machine"] = machine_of(config)
+    if config.is_controller and (own_connections or not config.controller_listeners):
         common.update(_connections_within_the_machine(config, static))
         controllers = {"controller.quorum.bootstrap.servers": f"{LOOPBACK}:{controller_port}"}
-        own_controllers, own_listener = {}, f",{OF_CONTROLLER}://{LOOPBACK}:{controller_port}"
+        voter = f"{config.node_id}@{LOOPBACK}:{controller_port}"
+        own_controllers = {"controller.quorum.voters": voter} if config.controller_quorum_voters else {}
+        own_listener = f",{OF_CONTROLLER}://{LOOPBACK}:{controller_port}"
         between = f",{BETWEEN_PROCESSES}://{LOOPBACK}:0"
     else:
         own_controllers = {key: static[key] for key in _QUORUM if key in static}
@@ -134,6 +138,11 @@ def plan_processes(
     return plans
 
 
+def machine_of(config: BrokerConfig) -> str:
+    """The `broker.machine` of all processes."""
+    return config.broker_machine or f"node-{config.node_id}"
+
+
 def without_setup(settings: Mapping[str, str]) -> dict[str, str]:
     """The settings without those about the set-up file (`serve --setup`).
 
@@ -143,17 +152,16 @@ def without_setup(settings: Mapping[str, str]) -> dict[str, str]:
 
 def _connections_within_the_machine(config: BrokerConfig, static: Mapping[str, str]) -> dict[str, str]:
     """Settings of all processes if no other machine can join them."""
-    is_secured = clients_need_login(config.authorizer_class_name, config.listeners)
+    is_secured = clients_need_login(config.authorizer_class_name, (*config.listeners, *config.controller_listeners))
     protocol = "SASL_PLAINTEXT" if is_secured else "PLAINTEXT"
     names = (BETWEEN_PROCESSES, OF_CONTROLLER)
-    key = "listener.security.protocol.map"
-    protocols = static.get(key) or BROKER_DEFINITIONS[key].default or ""
+    protocols = {**config.security_protocols, **dict.fromkeys(names, protocol)}
     settings = {
         **{name: static.get(name, "1") for name in _REPLICATION_FACTORS},
-        key: ",".join([protocols, *(f"{name}:{protocol}" for name in names)]),
+        "listener.security.protocol.map": ",".join(map(":".join, protocols.items())),
         "inter.broker.listener.name": BETWEEN_PROCESSES,
         "security.inter.broker.protocol": "PLAINTEXT",
-        "controller.listener.names": OF_CONTROLLER,
+        "controller.listener.names": ",".join([OF_CONTROLLER, *(each.name for each in config.controller_listeners)]),
     }
     if is_secured:
         # The processes log in to each other as this user. Its name is random, so it is safe to make it a super user.

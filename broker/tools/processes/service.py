@@ -17,6 +17,7 @@ from millstream.broker.tools.processes import Started
 from millstream.broker.tools.processes.moves import Moves, remove_remains
 from millstream.broker.tools.processes.plan import former_processes, plan_processes, process_count
 from millstream.broker.tools.processes.supervisor import Supervisor
+from millstream.wal import OsFilesystem
 
 # How long a start waits for the processes of a killed supervisor to end and unlock their data directories.
 FORMER_END_S = 5.0
@@ -41,7 +42,9 @@ def run_service(
         return None
     # The controller's port stays reserved, so that process 0 can use it again after a failure.
     with closing(reserve_port(0)) as reserved:
-        plans = plan_processes(config, count, former=former, controller_port=reserved.port)
+        plans = plan_processes(
+            config, count, former=former, controller_port=reserved.port, own_connections=_needs_own_connections(config)
+        )
         _wait_for_former_processes([plan.directory for plan in plans])
         return Supervisor(
             plans,
@@ -50,6 +53,15 @@ def run_service(
             on_ready=on_ready,
             on_stopping=on_stopping,
         ).run()
+
+
+def _needs_own_connections(config: BrokerConfig) -> bool:
+    if not config.controller_listeners or not config.is_broker:
+        return False
+    # Imported late: it loads much of a node, which the supervisor otherwise does without.
+    from millstream.broker.tools.processes.own_connections import needs_own_connections
+
+    return needs_own_connections(config, OsFilesystem())
 
 
 def _wait_for_former_processes(directories: Sequence[str]) -> None:
