@@ -9,6 +9,7 @@ Read `controller.py` and `proposals.py` first, with `create_topics.py` as an exa
 
 from millstream.broker.controller.acls import find_acls
 from millstream.broker.controller.broker_registry import Heartbeat, Registration
+from millstream.broker.controller.broker_wait import may_be_broker
 from millstream.broker.controller.brokers import BrokerManager
 from millstream.broker.controller.client_quotas import ENTITY_TYPES, QuotaChange, QuotaFilter, entity_parts
 from millstream.broker.controller.configs import ConfigChange
@@ -21,6 +22,7 @@ from millstream.broker.controller.create_partitions import (
     partitions_added,
 )
 from millstream.broker.controller.create_topics import (
+    UNSPECIFIED,
     NewTopic,
     TopicDefaults,
     check_total_partitions,
@@ -40,6 +42,7 @@ from millstream.broker.controller.voters import VoterManager
 __all__ = [
     "ENTITY_TYPES",
     "REPLICAS_MAX_BY_DEFAULT",
+    "UNSPECIFIED",
     "BrokerManager",
     "ConfigChange",
     "Controller",
@@ -69,6 +72,7 @@ __all__ = [
     "full_replication_factor",
     "internal_topic",
     "is_active",
+    "may_be_broker",
     "min_isr_at_creation",
     "newest_levels",
     "partitions_added",

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from millstream.broker.controller.broker_wait import WAIT_S
 from millstream.broker.controller.placement import check_assignment, partition_records, place_replicas
 from millstream.broker.controller.topic_results import PARTITIONS_PER_REQUEST_MAX, TopicResult
 from millstream.broker.metadata import (
@@ -46,6 +47,8 @@ class TopicDefaults:
     num_partitions: int
     replication_factor: int
     leader_epoch: int = 0
+    # Whether the factor counts brokers that have not registered yet.
+    awaits_brokers: bool = False
 
 
 def decide_create_topics(
@@ -136,6 +139,12 @@ def _assignments_of(image: MetadataImage, topic: NewTopic, defaults: TopicDefaul
             f"{topic.num_partitions} partitions: there must be at least 1, or -1 for the broker's default",
         )
     unspecified = topic.replication_factor == UNSPECIFIED
+    if unspecified and defaults.awaits_brokers and defaults.replication_factor > len(image.brokers):
+        raise KafkaError(
+            ErrorCode.INVALID_REPLICATION_FACTOR,
+            f"the cluster is starting, and waits up to {WAIT_S:g} s for further brokers: {len(image.brokers)} of "
+            f"{defaults.replication_factor} have registered. Try again, or give the topic a replication factor",
+        )
     return place_replicas(
         list(image.brokers.values()),
         first_partition=0,

@@ -15,20 +15,23 @@ from millstream.broker.metadata import (
 from millstream.broker.state_topics import OWN_DEFAULTS
 
 
-def internal_topic(name: str, config: BrokerConfig, image: MetadataImage) -> NewTopic | None:
-    """How to create the internal topic `name`. None if this broker does not support it."""
+def internal_topic(name: str, config: BrokerConfig, image: MetadataImage, expected: int = 0) -> NewTopic | None:
+    """How to create the internal topic `name`. None if this broker does not support it.
+
+    `expected` is from `BrokerWait`."""
     if name not in _TOPICS:
         return None
-    return _TOPICS[name](config, possible_replication_factor(image, full_replication_factor(name, config, image)))
+    factor = full_replication_factor(name, config, image, expected)
+    return _TOPICS[name](config, possible_replication_factor(image, factor))
 
 
-def full_replication_factor(name: str, config: BrokerConfig, image: MetadataImage) -> int:
+def full_replication_factor(name: str, config: BrokerConfig, image: MetadataImage, expected: int = 0) -> int:
     chosen = {
         CONSUMER_OFFSETS: config.offsets_topic_replication_factor,
         TRANSACTION_STATE: config.transaction_state_log_replication_factor,
         SHARE_GROUP_STATE: config.share_coordinator_state_topic_replication_factor,
     }
-    return chosen.get(name) or default_replication_factor(image, config)
+    return chosen.get(name) or default_replication_factor(image, expected)
 
 
 def min_isr_at_creation(name: str, config: BrokerConfig, replication_factor: int) -> str | None:

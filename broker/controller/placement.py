@@ -23,7 +23,6 @@ from operator import itemgetter
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.leadership import active_replicas, choose_leader
 from millstream.broker.metadata import BrokerRegistration, MetadataImage, PartitionRecord, is_rebuilt
-from millstream.broker.state_topics import STATE_OF
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 REPLICAS_MAX_BY_DEFAULT = 3
@@ -32,28 +31,16 @@ REPLICAS_MAX_BY_DEFAULT = 3
 PERIOD_MIN = 240
 
 
-def default_replication_factor(image: MetadataImage, config: BrokerConfig) -> int:
+def default_replication_factor(image: MetadataImage, expected: int = 0) -> int:
     """One replica on each machine, up to three. Used if neither the request nor the configuration sets the number.
 
-    Voters that are brokers count before they have registered. Otherwise a topic that is created while a cluster starts
-    would keep a single replica. Instead, its creation fails until enough brokers have registered.
-    """
-    is_voting_broker = config.is_broker and config.is_controller
-    voters = [voter.node_id for voter in config.controller_quorum_voters] if is_voting_broker else []
-    return min(REPLICAS_MAX_BY_DEFAULT, max(1, len(image.machines_of({*image.brokers, *voters}))))
+    `expected` is from `BrokerWait`. A creation with that factor fails until enough brokers have registered."""
+    return min(REPLICAS_MAX_BY_DEFAULT, max(1, expected, len(image.machines_of(image.brokers))))
 
 
-def factor_of_new_topics(image: MetadataImage, config: BrokerConfig, voters: Iterable[int]) -> int:
-    """The replication factor of a client's topic whose request has none.
-
-    Separate controllers cannot know how many brokers will come. Until a cluster has a topic, it expects as many as it
-    has `voters`, because several voters are only worth having if the topics survive a failure, too."""
-    if config.default_replication_factor is not None:
-        return config.default_replication_factor
-    expected = min(REPLICAS_MAX_BY_DEFAULT, len(image.machines_of(voters)))
-    if len(image.brokers) < expected and all(name in STATE_OF for name in image.topics_by_name):
-        return expected
-    return default_replication_factor(image, config)
+def factor_of_new_topics(image: MetadataImage, config: BrokerConfig, expected: int) -> int:
+    """The replication factor of a client's topic whose request has none."""
+    return config.default_replication_factor or default_replication_factor(image, expected)
 
 
 def possible_replication_factor(image: MetadataImage, configured: int) -> int:

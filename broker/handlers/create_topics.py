@@ -18,6 +18,7 @@ from operator import attrgetter
 from millstream.broker.config import describe_topic
 from millstream.broker.config.describe import with_default_min_isr
 from millstream.broker.controller import (
+    UNSPECIFIED,
     NewTopic,
     TopicDefaults,
     TopicResult,
@@ -28,7 +29,7 @@ from millstream.broker.controller import (
 from millstream.broker.event_loop.slices import Steps, collect
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, split
-from millstream.broker.handler_support.calls import within
+from millstream.broker.handler_support.calls import forwarded, within
 from millstream.broker.handler_support.mutation_quota import Mutations
 from millstream.broker.request import RequestContext
 from millstream.broker.security import CREATE_TOPIC, Operation, Permission, Resource
@@ -44,6 +45,8 @@ from millstream.protocol.messages.topics import (
 DESCRIBE_CONFIGS = Permission(Resource.TOPIC, Operation.DESCRIBE_CONFIGS)  # to receive the configs of the new topic
 CONFIGS_MIN_VERSION = 5
 STRICT_QUOTA_MIN_VERSION = 6
+# How much of its timeout a request may wait for the brokers of a starting cluster. The rest is for the creation.
+WAIT_SHARE = 0.75
 
 
 async def handle(services: Services, context: RequestContext, request: CreateTopicsRequest) -> CreateTopicsResponse:
@@ -70,6 +73,30 @@ async def handle(services: Services, context: RequestContext, request: CreateTop
     response = await services.slices.run(_answer(services, context, chain(results, refused)))
     response.throttle_time_ms = mutations.throttle_time_ms
     return response
+
+
+_FORWARDED = forwarded(handle, CreateTopicsResponse)
+
+
+async def handle_or_forward(
+    services: Services, context: RequestContext, request: CreateTopicsRequest
+) -> CreateTopicsResponse:
+    """Wait for the brokers of a starting cluster, if a topic leaves its replication factor to the cluster.
+
+    The node that receives the request waits, because a forwarded request would hold up those of other clients."""
+    wait = services.controller.broker_wait
+    if wait.is_running and await services.slices.run(_lacks_factor(request.topics)):
+        await wait.hold(WAIT_SHARE * request.timeout_ms / 1000)
+    response: CreateTopicsResponse = await _FORWARDED(services, context, request)
+    return response
+
+
+def _lacks_factor(topics: Iterable[CreatableTopic]) -> Steps[bool]:
+    for topic in topics:
+        if topic.replication_factor == UNSPECIFIED and not topic.assignments:
+            return True
+        yield
+    return False
 
 
 def _answer(services: Services, context: RequestContext, results: Iterable[TopicResult]) -> Steps[CreateTopicsResponse]:

@@ -79,7 +79,8 @@ class _Descriptions:
         self._services = services
         self._request = request
         # The value to report for unset `REPLICATION_FACTORS`. Some tools, such as ksqlDB, fail if they have no value.
-        self._replication_factor = default_replication_factor(services.metadata.image, services.config)
+        image = services.metadata.image
+        self._replication_factor = default_replication_factor(image, services.controller.broker_wait.of_voters(image))
         self._new_topic_replicas = services.config.default_replication_factor or self._replication_factor
         self._described: dict[object, list[DescribeConfigsResourceResult]] = {}
 

@@ -62,8 +62,9 @@ async def mirror_change(
         change = msgspec.msgpack.decode(request.change, type=rules.Change)
     except (msgspec.DecodeError, ValueError) as error:
         raise KafkaError(ErrorCode.INVALID_REQUEST, str(error)) from None
+    controller = services.controller
     refusals = await rules.commit_mirror_change(
-        services.controller.proposals, services.config, change, services.controller.make_uuid
+        controller.proposals, services.config, change, controller.make_uuid, controller.broker_wait
     )
     return MirrorChangeResponse(
         metadata_offset=services.quorum.applied_index, refusals=msgspec.msgpack.encode(refusals)

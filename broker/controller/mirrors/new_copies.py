@@ -43,7 +43,7 @@ TOPICS_MAX = 1000
 
 
 def add_topics(
-    image: MetadataImage, config: BrokerConfig, change: AddMirroredTopics, make_uuid: Callable[[], bytes]
+    image: MetadataImage, config: BrokerConfig, change: AddMirroredTopics, make_uuid: Callable[[], bytes], expected: int
 ) -> tuple[list[MetadataRecord], Refusals]:
     if change.mirror not in image.mirrors:
         raise unknown_mirror(image, change.mirror)
@@ -59,6 +59,7 @@ def add_topics(
     kept = _kept_for_ever(image.mirrors[change.mirror])
     if kept and "compact" in config.log_cleanup_policy:
         kept = {**kept, "cleanup.policy": "delete"}
+    factor = possible_replication_factor(image, factor_of_new_topics(image, config, expected))
     for source in change.topics:
         existing = image.topics_by_name.get(source.name)
         try:
@@ -67,7 +68,7 @@ def add_topics(
                 continue
             topic_id = source.topic_id if any(source.topic_id) and source.topic_id not in used else make_uuid()
             used.add(topic_id)
-            records += _new_mirrored_topic(image, config, source, topic_id, keys_of_request, kept)
+            records += _new_mirrored_topic(image, config, source, topic_id, keys_of_request, kept, factor)
             records.append(MirrorTopicRecord(topic_id, change.mirror, source.topic_id, MirrorState.MIRRORING))
         except KafkaError as error:
             refusals[source.name] = error.message or error.code.name
@@ -93,6 +94,7 @@ def _new_mirrored_topic(
     topic_id: bytes,
     keys_of_request: dict[str, str],
     configs: dict[str, str],
+    replication_factor: int,
 ) -> list[MetadataRecord]:
     if source.name == SCHEMAS and config.schema_registry_enable:
         raise KafkaError(
@@ -101,11 +103,10 @@ def _new_mirrored_topic(
             "the other registry: millstream mirrors alter --schema-registry",
         )
     topic = NewTopic(source.name, num_partitions=len(source.leader_epochs), configs=configs)
-    factor = factor_of_new_topics(image, config, [voter.node_id for voter in config.controller_quorum_voters])
     records, [result] = decide_create_topics(
         image,
         [topic],
-        defaults=TopicDefaults(config.num_partitions, possible_replication_factor(image, factor)),
+        defaults=TopicDefaults(config.num_partitions, replication_factor),
         validate_configs=partial(validate_topic_configs, config=config),
         make_uuid=lambda: topic_id,
         keys_of_request=keys_of_request,

@@ -31,7 +31,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryRefused
 from millstream.broker.config import ConfigError
 from millstream.broker.config.node_settings import BETWEEN_PROCESSES
-from millstream.broker.controller.placement import REPLICAS_MAX_BY_DEFAULT
+from millstream.broker.controller import REPLICAS_MAX_BY_DEFAULT, may_be_broker
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.setup import Change, Setup, SetupError
@@ -279,12 +279,13 @@ def is_stored_password(services: Services, mechanism: str, user: str, password: 
 def _has_expected_brokers(services: Services, image: MetadataImage) -> bool:
     """Whether the expected brokers are active.
 
-    A node that is also a controller expects all voters of the quorum to be brokers. Any other node cannot know the
-    cluster's size, and expects enough machines for the default replication factor."""
+    A node that is also a controller expects the voters that may be brokers. Any other node cannot know the cluster's
+    size, and expects enough machines for the default replication factor."""
     active = {node_id for node_id, broker in image.brokers.items() if broker.is_active}
     if services.config.is_controller:
         configured = {voter.node_id for voter in services.config.controller_quorum_voters}
-        return (configured or services.members.first.keys() & services.quorum.configuration.voters) <= active
+        voters = configured or services.members.first.keys() & services.quorum.configuration.voters
+        return all(each in active or not may_be_broker(image, each) for each in voters)
     return len(image.machines_of(active)) >= REPLICAS_MAX_BY_DEFAULT
 
 

@@ -10,7 +10,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.placement import default_replication_factor, place_replicas
 from millstream.broker.metadata import EMPTY_IMAGE, BrokerRegistration, MetadataImage
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -101,10 +100,9 @@ def test_replicas_are_on_different_machines_of_different_racks() -> None:
 
 
 def test_new_topics_have_one_replica_for_each_machine() -> None:
-    config = BrokerConfig.from_properties({})
-    assert default_replication_factor(image_of(on_machines(1, 4)), config) == 1
-    assert default_replication_factor(image_of(on_machines(2, 2)), config) == 2
-    assert default_replication_factor(image_of(brokers(4)), config) == 3
+    assert default_replication_factor(image_of(on_machines(1, 4))) == 1
+    assert default_replication_factor(image_of(on_machines(2, 2))) == 2
+    assert default_replication_factor(image_of(brokers(4))) == 3
 
 
 def image_of(some: list[BrokerRegistration]) -> MetadataImage:

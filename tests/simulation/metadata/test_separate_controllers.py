@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import logging
+
 import pytest
 from support.exhaustive import mostly_exhaustive
 
+from millstream.broker.controller.broker_wait import WAIT_S
+from millstream.broker.metadata import CONSUMER_OFFSETS
 from millstream.broker.metadata_log.fetching_broker import QUEUED_MAX
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.internal import FetchRaftMessagesRequest, RaftMessagesRequest
 from millstream.raft import encode_message
 from millstream.raft.messages import Heartbeat
 from simulation.clients import Connection, admin_create_topic
+from simulation.clients.admin import create_request
 from simulation.clients.connection import Disconnected
 from simulation.invariants.internal_errors import InternalErrors
 from simulation.machines.broker import SimulatedBroker
@@ -40,7 +45,7 @@ def start():
 
 
 def active(cluster):
-    return next((each for each in cluster.controllers.values() if each.quorum and each.quorum.is_leader), None)
+    return next((each for each in cluster.nodes.values() if each.quorum and each.quorum.is_leader), None)
 
 
 def is_fenced(cluster, broker):
@@ -255,6 +260,78 @@ def test_cluster_that_has_a_topic_needs_no_further_brokers():
     create_topic(cluster, TOPIC, replicas=2)
     assert default_factor(cluster, "second") == 2
     world.close()
+
+
+def start_brokers(present, **shape):
+    """Starts the separate controllers, and the brokers with the ids `present`."""
+    unset = dict.fromkeys(("default.replication.factor", "offsets.topic.replication.factor"))
+    cluster = SimulatedCluster(World(seed=1), settings=unset, **shape)
+    for node in (*cluster.controllers.values(), *map(cluster.brokers.get, present)):
+        node.start()
+    cluster.world.run_until(lambda: all(broker.has_joined for broker in cluster.running), within_s=10)
+    return cluster
+
+
+def test_wait_for_further_brokers_ends_and_is_logged(caplog):
+    caplog.set_level(logging.INFO)
+    cluster = start_brokers([1, 2], controllers=3)
+    assert default_factor(cluster, "first") is None
+    assert "for brokers: 2 of 3 run" in caplog.text
+
+    cluster.world.run_for(WAIT_S)
+
+    assert default_factor(cluster, "first") == 2
+    assert "no further broker has registered" in caplog.text
+    cluster.world.close()
+
+
+@pytest.mark.parametrize(("late_broker", "replicas"), [(None, 2), (3, 3)])
+def test_request_with_time_to_spare_waits_for_the_brokers(late_broker, replicas):
+    cluster = start_brokers([1, 2], controllers=3)
+    request = create_request("first", 1, -1)
+    request.timeout_ms = 30_000
+
+    async def create():
+        connection = await Connection.open(cluster.bootstrap[0], "admin", 0)
+        return await connection.call(request, version=7, within_s=30)
+
+    creating = cluster.world.machine("client").start_process().spawn(create())
+    cluster.world.run_for(WAIT_S / 2)
+    if late_broker:
+        cluster.brokers[late_broker].start()
+
+    cluster.world.run_until(creating.done, within_s=WAIT_S)
+    assert creating.result().topics[0].replication_factor == replicas
+    cluster.world.close()
+
+
+def test_two_combined_nodes_do_not_wait_for_a_voter_that_is_only_a_controller():
+    cluster = start_brokers([1, 2], nodes=2, controllers=1, voting_brokers=[1, 2])
+
+    assert default_factor(cluster, "first") == 2
+
+    for node in cluster.nodes.values():
+        controller = node.node._metadata_services.controller
+        assert controller.broker_wait.of_topics(node.image) == controller.broker_wait.of_voters(node.image) == 0
+    broker = cluster.brokers[1]
+    creating = broker.process.spawn(broker.node._metadata_services.controller.ensure_internal_topic(CONSUMER_OFFSETS))
+    cluster.world.run_until(creating.done, within_s=5)
+    assert len(creating.result().partitions[0].replicas) == 2
+    cluster.world.close()
+
+
+def test_topics_wait_for_a_voter_that_dies_before_it_registers_but_not_for_ever():
+    cluster = SimulatedCluster(World(seed=1), settings={"default.replication.factor": None})
+    cluster.start()
+    cluster.world.run_until(lambda: active(cluster), within_s=10)
+    next(each for each in reversed(cluster.running) if each is not active(cluster) and each.node_id != 1).kill()
+    cluster.world.run_until(lambda: all(broker.has_joined for broker in cluster.running), within_s=10)
+    assert default_factor(cluster, "first") is None
+
+    cluster.world.run_for(WAIT_S)
+
+    assert default_factor(cluster, "first") == 2
+    cluster.world.close()
 
 
 def default_factor(cluster, name):
