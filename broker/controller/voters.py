@@ -30,8 +30,8 @@ logger = logging.getLogger(__name__)
 # A learner (a node that copies the metadata log, but does not vote) counts as caught up if it lacks at most this many
 # entries. It receives so few entries before its first vote matters.
 LAG_MAX = 100
-# How long a process is reported after it was refused for using the id of a running node. Such a process tries to join
-# again every few seconds, or less often if it cannot connect to some controllers.
+# How long a process is reported after it was refused for its cluster id, or for using the id of a running node. Such a
+# process tries to join again every few seconds, or less often if it cannot connect to some controllers.
 SECOND_PROCESS_S = 30.0
 
 
@@ -64,6 +64,8 @@ class VoterManager:
         self._incarnation_id = incarnation_id
         # By node id: the address of a process that was refused because that id is in use, and the time of the refusal.
         self._second: dict[int, tuple[Address, float]] = {}
+        # By member: the other cluster id with which it was refused, and the time of the refusal.
+        self._foreign: dict[int, tuple[str, float]] = {}
         self._features_of = features_of
         self._changing = asyncio.Lock()
         # Nodes whose vote an operator took while they ran. A new node asks for a vote until it has seen itself as a
@@ -141,6 +143,19 @@ class VoterManager:
         since_s = asyncio.get_running_loop().time() - SECOND_PROCESS_S
         return {node_id: host_and_port(*address) for node_id, (address, at_s) in self._second.items() if at_s > since_s}
 
+    def note_other_cluster(self, node_id: int, cluster_id: str) -> None:
+        """A node was refused because its data directory belongs to the cluster `cluster_id`.
+
+        Voters are left out, because the connection to them shows their cluster at any time."""
+        configuration = self._quorum.configuration
+        if node_id in configuration and node_id not in configuration.voters:
+            self._foreign[node_id] = (cluster_id, asyncio.get_running_loop().time())
+
+    def refused_clusters(self) -> dict[int, str]:
+        """The cluster ids of the members that this controller lately refused because of them."""
+        since_s = asyncio.get_running_loop().time() - SECOND_PROCESS_S
+        return {node_id: cluster_id for node_id, (cluster_id, at_s) in self._foreign.items() if at_s > since_s}
+
     async def join(self, node_id: int, directory_id: bytes, address: Address, *, begins_as_voter: bool = False) -> None:
         """Begin to replicate the metadata log to the node `node_id` at `address`.
 
@@ -149,6 +164,7 @@ class VoterManager:
 
         Raises KafkaError REQUEST_TIMED_OUT if the node must try again later."""
         self._quorum.require_leader()
+        self._foreign.pop(node_id, None)
         await self._record_address(node_id, address)
         configuration = self._quorum.configuration
         known = configuration.directory_of(node_id)

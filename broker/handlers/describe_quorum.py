@@ -10,7 +10,12 @@ from __future__ import annotations
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
-from millstream.broker.health.quorum import may_run_field, second_processes_field, unreadable_field
+from millstream.broker.health.quorum import (
+    may_run_field,
+    other_clusters_field,
+    second_processes_field,
+    unreadable_field,
+)
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_CLUSTER
 from millstream.broker.topic_names import CLUSTER_METADATA
@@ -70,6 +75,7 @@ def _metadata_partition(services: Services) -> DescribeQuorumResponsePartitionDa
         *unreadable_field(services.brokers.unreadable_partitions()),
         *second_processes_field(services.voters.second_processes()),
         *may_run_field(status.peers.keys() - services.quorum.watch.lost - {services.node_id}),
+        *other_clusters_field(services.voters.refused_clusters() | services.raft_transport.other_clusters()),
     ] or None
     now_ms = services.clock.now_ms()
     for node_id, peer in sorted(status.peers.items()):

@@ -115,7 +115,7 @@ def cluster_findings(image: MetadataImage, quorum: QuorumState | None, rules: Pa
             _marked(each, _lacking_voters(each, quorum), missing)
             for each in controller_findings(quorum, machine_count=len(image.machines_of(image.brokers)))
         ),
-        *(_unavailable(node_id, may_run) for node_id in sorted(missing)),
+        *(_unavailable(node_id, may_run, quorum) for node_id in sorted(missing)),
         *(_started_twice(*each) for each in (() if quorum is None else quorum.second_processes)),
     ]
     for problem in sorted(found):
@@ -283,8 +283,21 @@ def _argument(name: str) -> str:
     return f"{topic}:{partition}"
 
 
-def _unavailable(node_id: int, may_run: frozenset[int]) -> Finding:
+def _advice_for_other_cluster(node_id: int, quorum: QuorumState | None) -> str:
+    """Empty unless the node runs in another cluster."""
+    cluster_id = None if quorum is None else dict(quorum.other_clusters).get(node_id)
+    if cluster_id is None:
+        return ""
+    return (
+        f"It runs with the data directory of another cluster, {cluster_id}. Check that its address leads to the right "
+        "host. If so, start it with its own data directory, or with an empty one."
+    )
+
+
+def _unavailable(node_id: int, may_run: frozenset[int], quorum: QuorumState | None) -> Finding:
     problem = f"Node {node_id} is not available"
+    if advice := _advice_for_other_cluster(node_id, quorum):
+        return Finding(Kind.NODE_UNAVAILABLE, Severity.WARNING, problem, advice, node_id)
     if node_id in may_run:
         return Finding(Kind.NODE_UNAVAILABLE, Severity.WARNING, problem, _CHECK_SILENT, node_id)
     return Finding(
@@ -319,8 +332,9 @@ def controller_findings(quorum: QuorumState | None, *, machine_count: int) -> It
         return
     for node_id in sorted(quorum.voters - quorum.available):
         problem = f"Controller {node_id} does not receive the metadata log"
-        if node_id in quorum.may_run:
-            yield Finding(Kind.CONTROLLER_BEHIND, Severity.WARNING, problem, _CHECK_SILENT, node_id)
+        advice = _advice_for_other_cluster(node_id, quorum)
+        if advice or node_id in quorum.may_run:
+            yield Finding(Kind.CONTROLLER_BEHIND, Severity.WARNING, problem, advice or _CHECK_SILENT, node_id)
             continue
         yield Finding(
             Kind.CONTROLLER_BEHIND,

@@ -6,6 +6,7 @@ Kafka numbers its tags from 0, so Millstream's start at 10000:
     10000: partitions whose replicas are all damaged. For each one, the topic id and the partition index (32 bits)
     10001: second processes of nodes, as MessagePack. For each one, the node id and the address
     10002: nodes that may run, because they have not refused a connection. Their ids, as MessagePack
+    10003: nodes that run in another cluster, as MessagePack. For each one, the node id and the id of that cluster
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ SILENCE_MS_MAX = 5_000
 UNREADABLE_TAG = 10_000
 SECOND_PROCESSES_TAG = 10_001
 MAY_RUN_TAG = 10_002
+OTHER_CLUSTERS_TAG = 10_003
 # The most unreadable partitions that a DescribeQuorum response lists.
 UNREADABLE_MAX = 1_000
 
@@ -40,7 +42,8 @@ class QuorumState:
 
     `unreadable`: (topic id, partition index) of each leaderless partition that no running node could open.
     `second_processes`: node id and address of processes that cannot join, because another one has the same id.
-    `may_run`: nodes whose process was not seen to end. If one is missing, its network may be the cause."""
+    `may_run`: nodes whose process was not seen to end. If one is missing, its network may be the cause.
+    `other_clusters`: node id and cluster id of nodes that run with the data directory of another cluster."""
 
     leader_id: int
     voters: frozenset[int]
@@ -48,6 +51,7 @@ class QuorumState:
     unreadable: frozenset[tuple[bytes, int]] = frozenset()
     second_processes: tuple[tuple[int, str], ...] = ()
     may_run: frozenset[int] = frozenset()
+    other_clusters: tuple[tuple[int, str], ...] = ()
 
     @property
     def spare(self) -> int:
@@ -74,14 +78,15 @@ def quorum_state(described: DescribeQuorumResponsePartitionData) -> QuorumState:
         or (_is_near(voter, described.high_watermark) and voter.last_fetch_timestamp >= newest_ms - SILENCE_MS_MAX)
     ]
     tagged = dict(described.unknown_tagged_fields or ())
-    packed, second = tagged.get(UNREADABLE_TAG, b""), tagged.get(SECOND_PROCESSES_TAG)
+    packed = tagged.get(UNREADABLE_TAG, b"")
     return QuorumState(
         described.leader_id,
         frozenset([voter.replica_id for voter in voters]),
         frozenset(available),
         frozenset(_PARTITION.iter_unpack(packed[: len(packed) // _PARTITION.size * _PARTITION.size])),
-        () if second is None else msgspec.msgpack.decode(second, type=tuple[tuple[int, str], ...]),
+        _texts_by_node(tagged.get(SECOND_PROCESSES_TAG)),
         msgspec.msgpack.decode(tagged[MAY_RUN_TAG], type=frozenset[int]) if MAY_RUN_TAG in tagged else frozenset(),
+        _texts_by_node(tagged.get(OTHER_CLUSTERS_TAG)),
     )
 
 
@@ -97,6 +102,14 @@ def second_processes_field(addresses: Mapping[int, str]) -> list[tuple[int, byte
 
 def may_run_field(node_ids: Set[int]) -> list[tuple[int, bytes]]:
     return [(MAY_RUN_TAG, msgspec.msgpack.encode(sorted(node_ids)))] if node_ids else []
+
+
+def other_clusters_field(cluster_ids: Mapping[int, str]) -> list[tuple[int, bytes]]:
+    return [(OTHER_CLUSTERS_TAG, msgspec.msgpack.encode(sorted(cluster_ids.items())))] if cluster_ids else []
+
+
+def _texts_by_node(field: bytes | None) -> tuple[tuple[int, str], ...]:
+    return () if field is None else msgspec.msgpack.decode(field, type=tuple[tuple[int, str], ...])
 
 
 def _is_near(voter: ReplicaState, high_watermark: int) -> bool:

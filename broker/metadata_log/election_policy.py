@@ -15,7 +15,7 @@ of a second cluster. So each of them first asks the other voters for their clust
 |---|---|
 | one belongs to a cluster | starts no election, and votes only for candidates with a log |
 | all have no cluster | votes, and may start an election, at once |
-| some do not answer | votes, and may start an election, after WAIT_S |
+| some do not answer | waits for them without a limit, because they may have the cluster's log |
 """
 
 from __future__ import annotations
@@ -34,9 +34,6 @@ logger = logging.getLogger(__name__)
 
 DELAY_S_MIN = 0.005
 FIRST_S = 0.05
-# How long a voter without a log waits for the other voters to report their cluster ids. A voter that has a log and
-# starts at the same time must be able to open its log and answer within this time.
-WAIT_S = 5.0
 
 
 class ElectionPolicy:
@@ -67,10 +64,8 @@ class ElectionPolicy:
         self._cut_off = CutOffVoters(longest_s)
         self._attempts = 0
         self._timer: asyncio.TimerHandle | None = None
-        self._waits_until_s = self._loop.time() + WAIT_S
         self._paused_until_s = 0.0
         self._found_cluster = ""
-        self._has_warned = False
 
     def may_answer(self, request: VoteRequest) -> bool:
         if not self._storage.last_index() and not self._may_begin_cluster:
@@ -96,6 +91,13 @@ class ElectionPolicy:
         if self._loop.time() < self._paused_until_s:
             return False
         return self._storage.last_index() > 0 or (self._may_begin_cluster and self._may_begin_now())
+
+    def awaited_voters(self) -> list[int]:
+        """The voters whose silence keeps this node from beginning a new cluster."""
+        clusters = self._peers.clusters_of_other_voters()
+        if self._storage.last_index() or not self._may_begin_cluster or any(clusters.values()):
+            return []
+        return sorted(node_id for node_id, cluster_id in clusters.items() if cluster_id is None)
 
     def schedule(self) -> None:
         """Start an election soon, if there is no leader and this node may win."""
@@ -132,14 +134,4 @@ class ElectionPolicy:
                     self._found_cluster = cluster_id
                     logger.info("node %d belongs to cluster %s: this node joins it", node_id, cluster_id)
                 return False
-        silent = [node_id for node_id, cluster_id in clusters.items() if cluster_id is None]
-        if silent and self._loop.time() < self._waits_until_s:
-            return False
-        if silent and not self._has_warned and self._peers.is_majority_connected():
-            self._has_warned = True
-            logger.warning(
-                "controllers %s do not answer: beginning a new cluster without them. If they have the data of an "
-                "existing cluster, stop this node and start them first",
-                ", ".join(map(str, silent)),
-            )
-        return True
+        return None not in clusters.values()

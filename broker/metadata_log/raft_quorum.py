@@ -167,6 +167,9 @@ class RaftQuorum:
     def pause_elections(self, duration_s: float) -> None:
         self._elections.pause(duration_s)
 
+    def awaited_voters(self) -> list[int]:
+        return self._elections.awaited_voters()
+
     async def leader_changed(self) -> None:
         await self.watch.changed()
 

@@ -108,6 +108,10 @@ def test_manual_changes_outlast_a_rolling_change_of_the_file_and_a_replaced_disk
 
 def test_new_cluster_is_not_ready_and_says_why_until_its_third_node_comes(file, tmp_path, capfd):
     cluster = ClusterProcess(tmp_path, settings={"setup.file": str(file)})
+    for node in cluster.nodes.values():  # the third node is no voter, so that the cluster begins without it
+        node.settings["controller.quorum.voters"] = node.settings["controller.quorum.voters"].rpartition(",")[0]
+    third = cluster.nodes[3].settings
+    third |= {"process.roles": "broker", "listeners": third["listeners"].partition(",")[0]}
     [admin_port] = free_ports(1)
     cluster.nodes[1].settings["admin.port"] = str(admin_port)
     try:

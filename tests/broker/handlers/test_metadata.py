@@ -205,7 +205,9 @@ def test_v0_omits_offline_replicas_and_returns_an_error(node) -> None:
 def test_retriable_error_is_returned_while_there_are_too_few_brokers_for_a_new_topic():
     with closing(World(seed=1)) as world:
         unset = dict.fromkeys(SETTINGS)
-        cluster = SimulatedCluster(world, own_settings={1: unset, 2: unset, 3: unset})
+        cluster = SimulatedCluster(world, controllers=3, settings=unset)
+        for controller in cluster.controllers.values():
+            controller.start()
         clients = world.machine("clients").start_process()
 
         for node_ids, code in ((1, 2), ErrorCode.LEADER_NOT_AVAILABLE), ((3,), ErrorCode.NONE):

@@ -5,14 +5,21 @@ They must join the existing cluster, and not begin a second one.
 
 from __future__ import annotations
 
+import logging
+
 import pytest
 
-from millstream.broker.metadata_log.election_policy import WAIT_S
+from millstream.broker.config import BrokerConfig
+from millstream.broker.health.findings import ALL, HEALTH_TAG, Kind, findings_in
+from millstream.protocol.config_numbers import ConfigSource
+from millstream.protocol.messages.cluster import DescribeClusterRequest
 from millstream.raft import NO_DIRECTORY
+from simulation.clients import Connection
 from simulation.machines.broker import SimulatedBroker
 from simulation.machines.cluster import SimulatedCluster
 from simulation.machines.filesystem import SimulatedFilesystem
 from simulation.machines.world import World
+from simulation.replication.test_transaction_scenarios import run
 
 
 def start_first_node(seed: int = 1) -> tuple[SimulatedCluster, str]:
@@ -34,7 +41,7 @@ def cluster_ids(cluster: SimulatedCluster) -> set[str]:
 
 # With these seeds, one of the new nodes starts the first election.
 @pytest.mark.parametrize("seed", [2, 4, 8])
-@pytest.mark.parametrize("late_s", [0, 3])
+@pytest.mark.parametrize("late_s", [0, 30])
 def test_new_nodes_join_when_all_nodes_are_restarted_with_changed_voters(seed: int, late_s: float) -> None:
     cluster, cluster_id = start_first_node(seed)
     first, second, third = cluster.brokers.values()
@@ -64,28 +71,70 @@ def test_new_nodes_join_without_a_vote_when_the_voters_were_only_changed_for_the
     cluster.world.close()
 
 
-def test_two_of_three_new_nodes_begin_a_cluster_as_soon_as_they_have_waited_for_the_third() -> None:
-    world = World(seed=1)
-    present = [broker for broker in SimulatedCluster(world).brokers.values() if broker.node_id != 1]
+def start_two_of_three() -> SimulatedCluster:
+    cluster = SimulatedCluster(World(seed=1))
+    cluster.brokers[2].start()
+    cluster.brokers[3].start()
+    cluster.world.run_for(30)
+    assert not any(broker.has_joined for broker in cluster.running)
+    return cluster
+
+
+def test_first_start_waits_for_all_voters_and_names_the_missing_one(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO)
+    cluster = start_two_of_three()
+    assert "needs all its voters, and still waits for node 1 (" in caplog.text
+
+    cluster.brokers[1].start()
+
+    cluster.world.run_until(cluster.is_ready, within_s=5)
+    cluster.world.close()
+
+
+def test_first_start_succeeds_when_the_missing_voter_is_taken_off_the_list() -> None:
+    cluster = start_two_of_three()
+    present = cluster.running
+
     for broker in present:
+        broker.kill()
+        voters = {"controller.quorum.voters": "2@node-2:9093,3@node-3:9093"}
+        broker.config = BrokerConfig.from_properties({**broker.config.layers[ConfigSource.STATIC_BROKER], **voters})
         broker.start()
-    world.run_for(WAIT_S - 0.1)
-    assert not any(broker.has_joined for broker in present)
 
-    world.run_until(lambda: all(broker.has_joined for broker in present), within_s=1)
-    world.close()
+    cluster.world.run_until(lambda: all(broker.has_joined for broker in present), within_s=10)
+    cluster.world.close()
 
 
-def test_single_new_node_does_not_report_a_new_cluster_when_it_has_no_majority(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
-    world = World(seed=1)
-    SimulatedCluster(world).brokers[2].start()
+def test_later_start_needs_only_a_majority_of_the_voters() -> None:
+    cluster = SimulatedCluster(World(seed=1))
+    cluster.start()
+    cluster.world.run_until(cluster.is_ready, within_s=10)
+    for broker in cluster.running:
+        broker.kill()
 
-    world.run_for(2 * WAIT_S)
+    cluster.brokers[2].start()
+    cluster.brokers[3].start()
 
-    assert "beginning a new cluster" not in caplog.text
-    world.close()
+    cluster.world.run_until(lambda: all(broker.has_joined for broker in cluster.running), within_s=20)
+    cluster.world.close()
+
+
+def test_empty_controllers_begin_no_cluster_when_the_one_with_the_log_is_down() -> None:
+    cluster = SimulatedCluster(World(seed=1), nodes=1, controllers=3)
+    cluster.start()
+    cluster.world.run_until(cluster.is_ready, within_s=10)
+    *emptied, _ = cluster.controllers.values()
+    for controller in cluster.controllers.values():
+        controller.kill()
+
+    for controller in emptied:
+        controller.machine.disk = SimulatedFilesystem(controller.node_id)
+        controller.start()
+    cluster.world.run_for(30)
+
+    assert [controller.image.cluster_id for controller in emptied] == ["", ""]
+    assert cluster.brokers[1].is_running
+    cluster.world.close()
 
 
 def test_nodes_with_replaced_disks_begin_no_cluster_when_another_node_has_the_data() -> None:
@@ -103,18 +152,45 @@ def test_nodes_with_replaced_disks_begin_no_cluster_when_another_node_has_the_da
     world.close()
 
 
-def test_nodes_report_two_clusters_when_the_old_node_was_down_for_too_long(caplog: pytest.LogCaptureFixture) -> None:
-    cluster, cluster_id = start_first_node()
-    first, second, third = cluster.brokers.values()
-    first.kill()
-    second.start()
-    third.start()
-    cluster.world.run_until(lambda: second.has_joined and third.has_joined, within_s=20)
-    assert "controllers 1 do not answer: beginning a new cluster without them" in caplog.text
-    first.start()
-    cluster.world.run_until(
-        lambda: f"node 1 belongs to cluster {cluster_id}, and this node to" in caplog.text, within_s=60
-    )
+def findings_of(cluster: SimulatedCluster, kind: Kind) -> list:
+    async def ask():
+        connection = await Connection.open(cluster.bootstrap[1], "admin", 0)
+        request = DescribeClusterRequest(unknown_tagged_fields=[(HEALTH_TAG, ALL)])
+        return await connection.call(request, version=0, within_s=10)
+
+    return [each for each in findings_in(run(cluster, ask()).unknown_tagged_fields) if each.kind == kind]
+
+
+@pytest.mark.parametrize("controllers", [0, 3])
+def test_node_of_another_cluster_is_reported_as_such_and_logs_each_refusal_once(
+    controllers: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    other, cluster = (SimulatedCluster(World(seed), controllers=controllers) for seed in (2, 1))
+    for each in (other, cluster):
+        each.start()
+        each.world.run_until(each.is_ready, within_s=10)
+    other_id, stray = other.brokers[1].image.cluster_id, cluster.brokers[1]
+    other.brokers[1].kill()
+    other.world.close()
+    stray.kill()
+    cluster.world.run_for(2)
+    own_disk, stray.machine.disk = stray.machine.disk, other.brokers[1].machine.disk
+
+    stray.start()
+    cluster.world.run_for(15)
+
+    assert 0 < caplog.text.count("a controller refused this node") <= 3
+    kinds = [Kind.NODE_UNAVAILABLE] if controllers else [Kind.NODE_UNAVAILABLE, Kind.CONTROLLER_BEHIND]
+    for kind in kinds:
+        [finding] = findings_of(cluster, kind)
+        assert f"another cluster, {other_id}" in finding.advice and not finding.command
+    stray.kill()
+    stray.machine.disk = own_disk
+    stray.start()
+    cluster.world.run_until(cluster.is_ready, within_s=20)
+    stray.kill()
+    cluster.world.run_for(5)
+    assert findings_of(cluster, Kind.NODE_UNAVAILABLE)[0].advice.startswith("Start it")
     cluster.world.close()
 
 

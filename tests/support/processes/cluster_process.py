@@ -104,7 +104,7 @@ class ClusterProcess(contextlib.ExitStack):
         return self
 
     def start(self) -> Self:
-        """Start all nodes at once: a node becomes ready only when a majority of the controllers runs."""
+        """Start all nodes at once: a new cluster begins only when all its controllers run."""
         self.start_stopped_nodes()
         return self
 
