@@ -1,5 +1,5 @@
 # Three nodes. Other containers connect to kafka-1:29092, kafka-2:29092 and kafka-3:29092; clients on the host to
-# localhost:9092, localhost:9093 and localhost:9094. Their consoles are at http://localhost:9644 to 9646.
+# 127.0.0.1:9092, 127.0.0.1:9093 and 127.0.0.1:9094. Their consoles are at http://127.0.0.1:9644 to 9646.
 #   docker compose -f docker/compose-cluster.yaml up --build
 # On one machine, this only shows how a cluster works. To use several cores, take compose.yaml.
 x-node: &node
@@ -29,7 +29,7 @@ services:
       <<: *settings
       KAFKA_NODE_ID: "1"
       KAFKA_ADMIN_PORT: "9644"
-      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka-1:29092,PLAINTEXT_HOST://localhost:9092
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka-1:29092,PLAINTEXT_HOST://127.0.0.1:9092
     volumes: ["data-1:/data"]
   kafka-2:
     <<: *node
@@ -39,7 +39,7 @@ services:
       <<: *settings
       KAFKA_NODE_ID: "2"
       KAFKA_ADMIN_PORT: "9645"
-      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka-2:29092,PLAINTEXT_HOST://localhost:9093
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka-2:29092,PLAINTEXT_HOST://127.0.0.1:9093
     volumes: ["data-2:/data"]
   kafka-3:
     <<: *node
@@ -49,7 +49,7 @@ services:
       <<: *settings
       KAFKA_NODE_ID: "3"
       KAFKA_ADMIN_PORT: "9646"
-      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka-3:29092,PLAINTEXT_HOST://localhost:9094
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka-3:29092,PLAINTEXT_HOST://127.0.0.1:9094
     volumes: ["data-3:/data"]
 volumes:
   data-1:

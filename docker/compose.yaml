@@ -1,5 +1,5 @@
-# One broker. Other containers connect to kafka:29092, clients on the host to localhost:9092. The console is at
-# http://localhost:9644.
+# One broker. Other containers connect to kafka:29092, clients on the host to 127.0.0.1:9092. The console is at
+# http://127.0.0.1:9644.
 #   docker compose -f docker/compose.yaml up --build
 # To use four cores, set KAFKA_PROCESSES: "4", the ports "127.0.0.1:9092-9095:9092-9095" and mem_limit: 512m.
 services:
@@ -13,7 +13,7 @@ services:
       - "127.0.0.1:9092:9092"
       - "127.0.0.1:9644:9644"
     environment:
-      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka:29092,PLAINTEXT_HOST://localhost:9092
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka:29092,PLAINTEXT_HOST://127.0.0.1:9092
       KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT
       KAFKA_NUM_PARTITIONS: "8"
     volumes:

@@ -32,6 +32,7 @@ OBJECT_OWNER = (RESOURCE_BROKER, OBJECTS_RESOURCE)
 # A cluster that notices a clone draws its new number from a block of this size, which their shared number selects.
 _BLOCK = 30_000  # the square root of OWNER_MAX
 _CONTAINER_ID = re.compile("[0-9a-f]{12}")
+_LOCALHOST = re.compile(r"(?<![\w.-])localhost(?=:)")
 
 
 class Place(msgspec.Struct, frozen=True):
@@ -46,7 +47,7 @@ class Place(msgspec.Struct, frozen=True):
         """Copied files have other inodes. A snapshot keeps them, but runs at other addresses, or on another host.
 
         A node that only gains or loses listeners in the same location has not moved."""
-        now, before = set(self.address.split(",")), set(former.address.split(","))
+        now, before = (set(_LOCALHOST.sub("127.0.0.1", each.address).split(",")) for each in (self, former))
         is_elsewhere = now != before and not (self.location == former.location and (now < before or before < now))
         is_other = self.inode != former.inode or is_elsewhere or self.host != former.host
         return self.directory_id == former.directory_id and is_other

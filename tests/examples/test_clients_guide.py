@@ -19,7 +19,7 @@ def test_consumer_with_kafka_python_gets_its_partitions_when_the_assignment_is_l
     with millstream.Cluster() as cluster:
         cluster.produce("orders", ["one coffee"])
         late = cluster.delay("SyncGroup", seconds=0.25)
-        command = [sys.executable, "-u", "-c", program.replace("localhost:9092", cluster.bootstrap)]
+        command = [sys.executable, "-u", "-c", program.replace("127.0.0.1:9092", cluster.bootstrap)]
 
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as consumer:
             try:

@@ -179,7 +179,7 @@ Json = Annotated[bool, typer.Option("--json", help="Print the result as JSON.")]
 
 
 def bench(
-    bootstrap_servers: BootstrapServers = "localhost:9092",
+    bootstrap_servers: BootstrapServers = "127.0.0.1:9092",
     command_config: CommandConfig = "",
     topic: Topic = None,
     concurrency: Concurrency = 64,

@@ -90,7 +90,7 @@ _AT_LEAST_ZERO = ("message_count", "rate_limit", "linger_ms", "batch_size")
 class BenchOptions:
     """The options of one benchmark run. Durations are in seconds, unless the name ends with `_ms`."""
 
-    bootstrap_servers: str = "localhost:9092"
+    bootstrap_servers: str = "127.0.0.1:9092"
     command_config: str = ""
     topic: str = "millstream-bench"
     mode: str = "produce"

@@ -14,8 +14,8 @@ MILLSTREAM_IMAGE, which makes `serve` and `storage format` use this module.
 Without `listeners`, the node listens on the advertised ports. But if a file advertises only PLAINTEXT, it listens on
 9092, as Kafka does. KAFKA_ADVERTISED_HOST_NAME and KAFKA_ADVERTISED_PORT give the address of the default listener.
 
-A container opens its ports on all interfaces, because Docker decides which of them are published. With the host's
-network, nothing would protect them, so the console and the listeners that advertise localhost stay on loopback.
+A container opens its ports on all interfaces, because its runtime decides which of them are published. It advertises
+127.0.0.1, because `localhost` can also be ::1, where a port that is published on 127.0.0.1 does not answer.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ from millstream.broker.config import BROKER_DEFINITIONS, BrokerConfig, ConfigErr
 from millstream.broker.config.broker_config import default_text
 from millstream.broker.config.image_environment import cluster_id_of, settings_of_image, without_own_variables
 from millstream.broker.config.listener_security import LISTENER_PREFIX
-from millstream.broker.config.listeners import name_of, on_every_interface
+from millstream.broker.config.listeners import on_every_interface
 from millstream.broker.config.startup_sources import GivenSettings, may_protect, without_harmless_typos
 from millstream.broker.config.zookeeper import ZOOKEEPER_CONNECT
-from millstream.broker.hosts import host_and_port, is_loopback, is_unspecified, parse_host
+from millstream.broker.hosts import host_and_port, is_unspecified, parse_host
 from millstream.broker.security import SCRAM_MECHANISMS
 from millstream.broker.tools.cli.health import DEFAULT_PORT, PORT_FILE
 from millstream.broker.tools.cli.image.properties import own_settings_in, read_image_settings
@@ -54,8 +54,12 @@ _OTHER_CONFIG_DIRECTORIES = (
 _INIT_SCRIPTS = "docker-entrypoint-initdb.d"  # of Bitnami's image
 _DIRECTORY_VARIABLES = ("KAFKA_LOG_DIRS", "KAFKA_LOG_DIR", "KAFKA_CFG_LOG_DIRS", "KAFKA_CFG_LOG_DIR")
 _OPEN_CONSOLE = {"admin.host": "0.0.0.0", "admin.console.remote.enable": "true"}
-# Linux has this setting only in the machine's own network namespace.
-_ONLY_ON_THE_HOST = "proc/sys/net/core/netdev_max_backlog"
+_RETENTION_UNITS_MS = {"log.retention.ms": 1, "log.retention.minutes": 60_000, "log.retention.hours": 3_600_000}
+# volumes.py checks the directory. Without the others, the node flushes each write and keeps at least as much.
+_NO_PROTECTION = re.compile(r"log\.dirs?|process\.roles|log\.flush\..*|log\.retention\.(bytes|check\..*)")
+_SECURE_LISTENER = re.compile("SSL|SASL", re.IGNORECASE)
+# An entry such as SSL:SSL, which Kafka's sample files have for every protocol.
+_OWN_PROTOCOL = re.compile(r"\b(\w+):\1\b")
 _KAFKA_PORT = 9092
 _KAFKA_LISTENER = f"PLAINTEXT://0.0.0.0:{_KAFKA_PORT}"
 _ONLY_PLAINTEXT = re.compile(r"\s*PLAINTEXT://[^,]*", re.IGNORECASE)
@@ -100,14 +104,9 @@ def plan_start(
     variables = _users_variables(environ, warnings)
     given = read_image_settings(config_file or _mounted_file(root), variables, settings)
     derived = settings_of_image(environ, given.values)
-    is_on_host = has_host_network(root)
-    # `listeners` has the source of the variable for advertised.listeners if it is derived from that.
-    is_listening_chosen = "listeners" in given.values and "ADVERTISED" not in given.variable_of("listeners")
     defaults = {"admin.port": str(DEFAULT_PORT), **_default_listeners(given, warnings)}
     volumes = Volumes(root, config_file)
     given = given.with_defaults(defaults | derived.settings)
-    if is_on_host and not is_listening_chosen:
-        given = _without_needless_interfaces(given)
     if variables.keys().isdisjoint(_DIRECTORY_VARIABLES) and not given.is_argument("log.dirs"):
         configured = given.values.get("log.dirs") or given.values.get("log.dir", "")
         node_id = given.values.get("node.id") or given.values.get("broker.id") or "1"
@@ -116,15 +115,11 @@ def plan_start(
     if "advertised.listeners" in defaults:
         given = given.without("advertised.host.name", "advertised.port")  # the default contains them
     config = given.to_config(port)
-    if not is_on_host and _is_open_to_everybody(config) and given.values.keys().isdisjoint(_OPEN_CONSOLE):
+    if _is_open_to_everybody(config) and given.values.keys().isdisjoint(_OPEN_CONSOLE):
         config = given.with_defaults(_OPEN_CONSOLE).to_config(port)
-    warnings += volumes.check_unused(config.data_directory) + _check_unread_files(root, given)
+    warnings += volumes.check_unused(config.data_directory) + _check_unread_files(root, given, config_file)
     _refuse_init_scripts(root / _INIT_SCRIPTS, config)
     return ImageStart(config.with_warnings(warnings), cluster_id_of(environ), derived.scram_users, root)
-
-
-def has_host_network(root: Path = Path("/")) -> bool:
-    return os.path.exists(root / _ONLY_ON_THE_HOST)
 
 
 def _users_variables(environ: Mapping[str, str], warnings: list[str]) -> dict[str, str]:
@@ -139,25 +134,35 @@ def _mounted_file(root: Path) -> str | None:
     return next((str(root / name) for name in _MOUNTED_FILES if os.path.isfile(root / name)), None)
 
 
-def _check_unread_files(root: Path, given: GivenSettings) -> list[str]:
+def _check_unread_files(root: Path, given: GivenSettings, named_file: str | None) -> list[str]:
     """A warning for each server.properties that has settings, but is not read.
 
-    Raises ConfigError if the node would lack one of them that concerns security or durability."""
+    Raises ConfigError if the node would be less secure or durable without one of them. If the command names another
+    file, Kafka would not read this one either."""
     warnings = []
     for file in (root / directory / "server.properties" for directory in _OTHER_CONFIG_DIRECTORIES):
         unread = {key: text for key, text in own_settings_in(str(file)).items() if key not in given.sources}
         advice = f"{file} is not read. To use it, mount it on {root / _MOUNTED_FILES[0]}"
         for key, text in unread.items():
-            is_default = key in BROKER_DEFINITIONS and text == default_text(key)
-            if (
-                (key in BROKER_DEFINITIONS or key.startswith(LISTENER_PREFIX))
-                and not is_default
-                and may_protect(key, text)
-            ):
+            if named_file is None and _protects(key, text):
                 raise ConfigError(f"{advice}. Otherwise remove it, because it sets {key}", key=key)
         if unread:
             warnings.append(advice)
     return warnings
+
+
+def _protects(key: str, text: str) -> bool:
+    """Whether this value is more secure or durable than the default."""
+    if key not in BROKER_DEFINITIONS:
+        return key.startswith(LISTENER_PREFIX) and may_protect(key, text)
+    if key in _RETENTION_UNITS_MS:
+        default_ms = int(default_text("log.retention.hours") or 0) * _RETENTION_UNITS_MS["log.retention.hours"]
+        return not text.isdecimal() or int(text) * _RETENTION_UNITS_MS[key] > default_ms
+    if key.startswith("controller.quorum."):
+        return "," in text
+    if key.endswith(("listeners", "protocol.map")):
+        return _SECURE_LISTENER.search(_OWN_PROTOCOL.sub("", text)) is not None
+    return not _NO_PROTECTION.fullmatch(key) and text != default_text(key) and may_protect(key, text)
 
 
 def _refuse_init_scripts(directory: Path, config: BrokerConfig) -> None:
@@ -170,19 +175,8 @@ def _refuse_init_scripts(directory: Path, config: BrokerConfig) -> None:
         )
 
 
-def _without_needless_interfaces(given: GivenSettings) -> GivenSettings:
-    """Bind each listener that advertises a loopback address to that address, instead of all interfaces."""
-    listeners = given.values["listeners"]
-    for entry in given.values.get("advertised.listeners", "").split(","):
-        place = entry.strip().rpartition(":")[0]
-        if is_loopback(parse_host(place.partition("://")[2])):
-            everywhere = rf"(?<![\w-]){re.escape(name_of(entry))}://0\.0\.0\.0"
-            listeners = re.sub(everywhere, place, listeners, flags=re.IGNORECASE)
-    return given.without("listeners").with_defaults({"listeners": listeners})
-
-
 def _default_listeners(given: GivenSettings, warnings: list[str]) -> dict[str, str]:
-    """The node listens on all interfaces. Unless the user gives an address, clients connect to localhost:9092."""
+    """The node listens on all interfaces. Unless the user gives an address, clients connect to 127.0.0.1:9092."""
     values = given.values
     if advertised := values.get("advertised.listeners"):
         # A variable has already set `listeners`. Otherwise Kafka's default applies, if it has the advertised name.
@@ -194,10 +188,10 @@ def _default_listeners(given: GivenSettings, warnings: list[str]) -> dict[str, s
     host = parse_host(values.get("advertised.host.name", "").strip())
     port = values.get("advertised.port", "").strip()
     if not host or is_unspecified(host):
-        host = "localhost"
+        host = "127.0.0.1"
         if ZOOKEEPER_CONNECT in values or "listeners" in values:
             warnings.append(
-                "advertised.listeners is not set, so clients are sent to localhost. For clients in other containers, "
+                "advertised.listeners is not set, so clients are sent to 127.0.0.1. For clients in other containers, "
                 f"set KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://NAME-OF-THIS-SERVICE:{_KAFKA_PORT}"
             )
     address = host_and_port(host, int(port) if port.isdecimal() else _KAFKA_PORT)

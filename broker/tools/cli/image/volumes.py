@@ -169,13 +169,18 @@ class Volumes:
         )
 
     def _is_for_data(self, volume: Path) -> bool:
-        """Whether a broker has used the volume, or it is an empty, lasting one at a path for data."""
+        """Whether the volume has a node's data, or is an empty, lasting one at a documented path for data."""
+        from millstream.broker.extensions.backup.manifest import FILE_NAME as BACKUP_FILE  # slow to import
+
+        if os.path.exists(volume / BACKUP_FILE):
+            return False
+        if volume not in (*self._usual, self._default):
+            return _is_data_directory(_directory_in(volume))
         names = [name for _, _, files in islice(os.walk(volume), DIRECTORIES_SEARCHED_MAX) for name in files]
         if "meta.properties" in names:
             return True
         is_empty = all(name.startswith(".") for name in names)
-        has_path = volume in self._usual or _NAME_OF_DATA.search(volume.name) is not None
-        return is_empty and has_path and self._mount_points.get(volume) != "tmpfs"
+        return is_empty and self._mount_points.get(volume) != "tmpfs"
 
     def _may_be_for_data(self, volume: Path) -> bool:
         if _NEVER_DATA.match(str(volume.relative_to(self._root))) or not os.access(volume, os.R_OK):

@@ -106,7 +106,14 @@ def test_lost_segments_are_joined_up_to_the_local_log(known, found, expected):
 
 @pytest.mark.parametrize(
     ("address", "is_copy"),
-    [("a:1", False), ("localhost:2,a:1", False), ("a:1,localhost:2,a:3", False), ("b:1,localhost:2", True)],
+    [
+        ("a:1", False),
+        ("localhost:2,a:1", False),
+        ("a:1,127.0.0.1:2", False),
+        ("a:1,localhost:2,a:3", False),
+        ("b:1,localhost:2", True),
+        ("a:1,b.localhost:2", True),
+    ],
 )
 def test_added_or_removed_listener_is_no_move(address, is_copy):
     assert Place("id", "inode", "/", address).is_copy_of(Place("id", "inode", "/", "a:1,localhost:2")) is is_copy

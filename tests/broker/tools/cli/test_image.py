@@ -170,6 +170,7 @@ def test_guide_gives_brokers_the_time_to_stop_and_keeps_them_off_the_network():
     assert {each.rpartition(":")[0].rpartition(":")[0] for each in re.findall(r'(?:-p |\[")(\d[\d.:-]+)', guide)} == {
         "127.0.0.1"
     }
+    assert "localhost:" not in guide  # it can be ::1, on which nothing is published
     assert all("--stop-timeout" in line for line in re.findall("docker run .* -p .*", guide))
 
 
@@ -179,4 +180,4 @@ def test_compose_file_publishes_the_ports_that_its_nodes_print(name):
         environment, published = service["environment"], service["ports"]
         console = environment.get("KAFKA_ADMIN_PORT", "9644")
         assert f"127.0.0.1:{console}:{console}" in published
-        assert f"127.0.0.1:{environment['KAFKA_ADVERTISED_LISTENERS'].rpartition('localhost:')[2]}:9092" in published
+        assert f"{environment['KAFKA_ADVERTISED_LISTENERS'].rpartition('://')[2]}:9092" in published

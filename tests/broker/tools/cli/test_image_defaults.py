@@ -2,7 +2,7 @@
 
 import os
 import re
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 
 import pytest
 from style.source_files import ROOT
@@ -289,12 +289,12 @@ def test_unclaimed_data_stays_in_use_whatever_the_file_says(container):
 @pytest.mark.parametrize(
     ("pattern", "replacement", "host", "controller_ports"),
     [
-        ("no such line", "", "localhost", []),
+        ("no such line", "", "127.0.0.1", []),
         ("^advertised.listeners=.*", "advertised.listeners=PLAINTEXT://kafka:9092", "kafka", []),
         ("^#advertised.listeners=.*", "advertised.listeners=PLAINTEXT://kafka:9092", "kafka", []),
         ("localhost", "kafka", "kafka", [9093]),
         (r"\Z", "advertised.listeners=PLAINTEXT://kafka:9092,CONTROLLER://kafka:9093", "kafka", [9093]),
-        ("^listeners=.*", "listeners=PLAINTEXT://:9092,CONTROLLER://:29093", "localhost", [29093]),
+        ("^listeners=.*", "listeners=PLAINTEXT://:9092,CONTROLLER://:29093", "127.0.0.1", [29093]),
     ],
 )
 def test_scripts_can_edit_the_stock_file(container, pattern, replacement, host, controller_ports):
@@ -382,15 +382,14 @@ def test_volume_with_data_stays_in_use_when_another_is_added(container, director
     [
         ("var/lib/kafka/data", ""),
         ("data", ".gitkeep"),
-        ("mnt/kafka-data", ""),
-        ("srv/old", "meta.properties"),
+        ("srv/old", "meta.properties metadata/log"),
         ("bitnami", "kafka/data/meta.properties"),
     ],
 )
 def test_start_is_refused_when_the_data_would_miss_its_volume(container, volume, file):
     container.mount(volume)
-    if file:
-        container.write(f"{volume}/{file}", "")
+    for name in file.split():
+        container.write(f"{volume}/{name}", "")
     with pytest.raises(ClientError, match=f"not in the volume on .*/{volume}\\. KAFKA_LOG_DIRS="):
         container.start(KAFKA_LOG_DIRS=f"{container.root}/tmp/logs")
     assert not (container.root / "tmp/logs").exists()
@@ -405,14 +404,18 @@ def test_start_is_refused_when_the_data_would_miss_its_volume(container, volume,
         ("kafka", "scripts/start.sh", True),
         ("data", "orders.csv", True),
         ("srv/my records", "", True),
+        ("app/test-data", "", True),
+        ("opt/kafka-logs", "", True),
+        ("old-kafka", "meta.properties", True),
+        ("backup", "backup.json meta.properties metadata/log", True),
         ("scripts", "create-topics.sh", False),
         ("etc/kafka/secrets", "", False),
     ],
 )
 def test_unused_volume_is_reported_when_it_may_be_meant_for_data(container, volume, file, is_reported):
     container.mount(volume)
-    if file:
-        container.write(f"{volume}/{file}", "")
+    for name in file.split():
+        container.write(f"{volume}/{name}", "")
     container.start(f"log.dirs={container.root}/elsewhere")
     assert container.directory == "elsewhere"
     assert re.findall("the volume on /(.*) is not used", container.log) == [volume] * is_reported
@@ -421,11 +424,11 @@ def test_unused_volume_is_reported_when_it_may_be_meant_for_data(container, volu
 @pytest.mark.parametrize(
     ("line", "variables", "advertised", "bound_port"),
     [
-        ("", {}, ("localhost", 9092), 9092),
+        ("", {}, ("127.0.0.1", 9092), 9092),
         ("advertised.listeners=PLAINTEXT://a:1", {}, ("a", 1), 9092),
         ("advertised.listeners=PLAINTEXT://a:1", {"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://b:2"}, ("b", 2), 2),
         ("listeners=PLAINTEXT://a:1", {}, ("a", 1), 1),
-        ("listeners=PLAINTEXT://:9092", {}, ("localhost", 9092), 9092),
+        ("listeners=PLAINTEXT://:9092", {}, ("127.0.0.1", 9092), 9092),
         ("", {"KAFKA_ADVERTISED_HOST_NAME": "c", "KAFKA_ADVERTISED_PORT": "3"}, ("c", 3), 9092),
     ],
 )
@@ -495,7 +498,9 @@ def test_file_in_another_directory_is_reported_when_it_has_settings(container):
     assert f"is not read. To use it, mount it on /{MOUNTED_FILE}" in container.log
 
 
-@pytest.mark.parametrize("line", ["log.retention.hours=-1", "super.users=User:admin"])
+@pytest.mark.parametrize(
+    "line", ["log.retention.hours=-1", "log.retention.minutes=20000", "super.users=User:admin", "min.insync.replicas=2"]
+)
 def test_unread_file_stops_the_start_when_the_node_would_lack_a_protection(container, line):
     container.write("opt/bitnami/kafka/config/server.properties", line)
     with pytest.raises(ConfigError, match=f"is not read.* it sets {line.partition('=')[0]}"):
@@ -507,25 +512,36 @@ def test_unread_file_stops_the_start_when_the_node_would_lack_a_protection(conta
 
 
 @pytest.mark.parametrize(
-    ("variables", "hosts"),
+    ("line", "is_refused"),
     [
-        ({}, ["localhost"]),
-        ({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://[::1]:1"}, ["::1"]),
-        ({"KAFKA_ADVERTISED_LISTENERS": "OUT_PLAINTEXT://kafka:1,PLAINTEXT://127.0.0.1:2"}, ["0.0.0.0", "127.0.0.1"]),
-        (
-            {"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:1", "KAFKA_LISTENERS": "PLAINTEXT://0.0.0.0:1"},
-            ["0.0.0.0"],
-        ),
+        ("listeners=SASL_SSL://:9092", True),
+        ("listener.security.protocol.map=SSL:SSL,PLAINTEXT:SASL_PLAINTEXT", True),
+        ("controller.quorum.voters=1@a:9093,2@b:9093,3@c:9093", True),
+        ("listeners=PLAINTEXT://0.0.0.0:9092", False),
+        ("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_SSL:SASL_SSL", False),
+        ("controller.quorum.voters=1@kafka:9093", False),
+        ("log.dirs=/tmp/kafka-logs", False),
+        ("log.retention.hours=24", False),
+        ("log.flush.interval.ms=1000", False),
     ],
 )
-def test_only_chosen_ports_are_open_to_the_network_of_the_host(container, variables, hosts):
-    variables |= {"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:PLAINTEXT,OUT_PLAINTEXT:PLAINTEXT"}
-    container.start(**variables)
-    assert {container.config.admin_host, *(each.host for each in container.config.listeners)} == {"0.0.0.0"}
+def test_unread_file_is_only_reported_when_the_node_is_as_safe_without_it(container, line, is_refused):
+    container.write("opt/kafka/config/server.properties", line)
+    with pytest.raises(ConfigError, match="is not read") if is_refused else nullcontext():
+        container.start()
 
-    container.write("proc/sys/net/core/netdev_max_backlog", "")
+    container.write("opt/kafka/config/broker-1.properties", "num.partitions=3")
+    container.start(file=f"{container.root}/opt/kafka/config/broker-1.properties")
+    assert "is not read" in container.log
+
+
+@pytest.mark.parametrize(
+    ("variables", "host"), [({}, "0.0.0.0"), ({"KAFKA_LISTENERS": "PLAINTEXT://127.0.0.1:9092"}, "127.0.0.1")]
+)
+def test_ports_are_open_in_a_virtual_machine_unless_the_listener_is_on_loopback(container, variables, host):
+    container.write("proc/sys/net/core/netdev_max_backlog", "")  # it has no network namespace
     container.start(**variables)
-    assert (container.config.admin_host, [each.host for each in container.config.listeners]) == ("127.0.0.1", hosts)
+    assert {container.config.admin_host, *(each.host for each in container.config.listeners)} == {host}
 
 
 @pytest.mark.parametrize(
