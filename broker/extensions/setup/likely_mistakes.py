@@ -10,22 +10,17 @@ from collections.abc import Mapping
 from dataclasses import replace
 from difflib import get_close_matches
 
-from millstream.broker.extensions.acl_mistakes import (
-    host_mistake,
-    looks_like_pattern,
-    name_mistake,
-    principal_mistake,
-)
+from millstream.broker.extensions.acl_mistakes import host_mistake, name_mistake, principal_mistake
 from millstream.broker.extensions.setup.description import AS_WRITTEN, Setup, SetupError, Topic
 from millstream.broker.extensions.setup.yaml_tree import Node
-from millstream.broker.security import Acl
+from millstream.broker.security import Acl, AclEffect
 from millstream.broker.text import with_full_stop
 
 # The subjects of a file that are compared with the names of its topics, and how similar a misspelled name is.
 COMPARED_SUBJECTS_MAX, SIMILARITY_MIN = 100, 0.88
 
-# ${NAME}, Kubernetes' $(NAME), or $NAME. $Default and Outer$INNER do not match.
-_VARIABLE = re.compile(r"\$[{(][^$})]*[})]|(?<![A-Za-z0-9])\$[A-Z_][A-Z0-9_]+\b")
+# ${NAME}, Kubernetes' $(NAME), or $NAME as a whole name. $Default and $SYS-bridge do not match.
+_VARIABLE = re.compile(r"\$[{(][^$})]*[})]|^(User:)?\$[A-Z_][A-Z0-9_]+$")
 _NO_VARIABLES = "only a password can come from an environment variable: write this name or value itself"
 
 
@@ -41,9 +36,11 @@ def check_variables(node: Node) -> None:
 
 def check_acl(acl: Acl, principal: Node, name: Node, host: Node) -> None:
     """The nodes are those from which `acl` was made."""
-    # A doubt is about a name that can exist, and a mistake about one that matches nothing.
-    refuse(principal, _principal_doubt(principal) or principal_mistake(acl.principal, acl.effect))
-    refuse(name, _name_doubt(name) or name_mistake(acl.resource, acl.pattern, acl.name, acl.effect))
+    if acl.effect is AclEffect.DENY:  # it would seem to protect each item of the list
+        refuse(principal, _principal_doubt(principal))
+        refuse(name, _name_doubt(name))
+    refuse(principal, principal_mistake(acl.principal, acl.effect))
+    refuse(name, name_mistake(acl.resource, acl.pattern, acl.name, acl.effect))
     refuse(host, host_mistake(acl.host))
 
 
@@ -78,6 +75,4 @@ def _name_doubt(node: Node) -> str | None:
     name = node.text()
     if not node.style and "," in name:
         return f"write several names in brackets, as [{name}]"
-    if not node.style and looks_like_pattern(name):
-        return f"the * in {name} is no wildcard: give the beginning of the names, with `pattern: prefixed`"
     return None

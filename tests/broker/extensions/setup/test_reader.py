@@ -353,11 +353,9 @@ def test_second_setup_decides_about_a_topic_of_both(read):
     [
         ("groups:\n  %s:\n", "${A}"),
         ("users:\n  %s: {password: x}", "$APP_USER"),
-        ("groups:\n  %s:\n", "'$SYS-bridge'"),
         ("groups: {a: {settings: {b: %s}}}", "'$(A)'"),
         (DENY + "groups: [%s]", "'pay-*'"),
         (DENY + "groups: %s", "a, b"),
-        ("acls:\n  - allow: Group:staff\n    operations: read\n    groups: %s", "sales,eu"),
         (DENY + "groups: a\n    hosts: %s", "web"),
         (ACL + "deny: %s\n    operations: read", "Group:staff"),
         ("quotas: [{client: %s, producer_byte_rate: 1}]", "'*'"),
@@ -373,3 +371,11 @@ def test_refused_name_is_accepted_when_it_has_the_tag_that_the_refusal_names(rea
 
 def test_password_with_the_tag_is_no_variable(read):
     assert read("users: {a: {password: !as-written '${A}'}}", A="x").users["a"].password == "${A}"
+
+
+@pytest.mark.parametrize("name", ["$SYS-bridge", "sales,eu", "jobs-*"])
+def test_unusual_name_of_a_group_needs_no_tag_when_nothing_is_denied(read, name):
+    setup = read(f"groups:\n  {name}:\nacls:\n  - allow: User:a\n    operations: read\n    groups: {name}")
+
+    assert list(setup.groups) == [name]
+    assert repr(name) in repr(setup.acls)
