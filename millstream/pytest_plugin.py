@@ -20,6 +20,7 @@ pytest imports this module in every run, so it imports the rest only when a fixt
 
 from __future__ import annotations
 
+import gc
 import os
 import re
 import shutil
@@ -65,6 +66,8 @@ OWN_SETTING = re.compile(r".*\.port|(advertised\.)?listeners|log\.dirs?|(node|br
 
 # The environment at the start of pytest. Tests may change it before a fixture starts.
 _environment = pytest.StashKey[Mapping[str, str]]()
+# The names and values of the variables that came from the shell or from this plugin, and not from the suite.
+_removable = pytest.StashKey[set[tuple[str, str]]]()
 _failed = pytest.StashKey[bool]()
 # The `client_settings` of the shared node.
 _client_settings = pytest.StashKey[Mapping[str, str]]()
@@ -96,8 +99,24 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini("millstream_keep_topics", about, type="bool")
 
 
+@pytest.hookimpl(hookwrapper=True, tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> Generator[None, object, None]:
+    """Note the shell's variables, before conftest.py and plugins such as pytest-env add theirs."""
+    early_config.stash[_removable] = set(os.environ.items())
+    yield
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_configure_node(node: Any) -> None:
+    """A worker of pytest-xdist inherits the suite's variables together with those of the shell."""
+    node.workerinput["millstream_of_suite"] = [name for name, _ in os.environ.items() - node.config.stash[_removable]]
+
+
 def pytest_configure(config: pytest.Config) -> None:
     config.stash[_environment] = dict(os.environ)
+    of_suite = getattr(config, "workerinput", {}).get("millstream_of_suite", ())
+    inherited = config.stash.get(_removable, os.environ.items())
+    config.stash[_removable] = {(name, value) for name, value in inherited if name not in of_suite}
     for marker in (
         "kafka_topic(partitions=1, replication_factor=-1, configs={}): the topic of the fixture kafka_topic",
         "millstream_cluster(nodes=3, settings={}, restore=None, setup=None, shared_settings=False, port=None, "
@@ -238,7 +257,7 @@ def millstream(
 
                 apply_to_running(millstream_setup, client)
             with pytest.MonkeyPatch.context() as patch:
-                set_environment(patch, client)
+                set_environment(patch, client, request.config.stash[_removable])
                 yield client
         return
     directory = tmp_path_factory.mktemp("millstream")
@@ -258,7 +277,7 @@ def millstream(
         raise
     request.config.stash[_client_settings] = cluster.client_settings
     with cluster, pytest.MonkeyPatch.context() as patch:
-        set_environment(patch, cluster)
+        set_environment(patch, cluster, request.config.stash[_removable])
         yield cluster
     if not request.session.testsfailed:
         shutil.rmtree(directory, ignore_errors=True)
@@ -327,7 +346,7 @@ def millstream_cluster(
         options["settings"] = {**shared, **(options.get("settings") or {})}
     with Cluster(**options, directory=directory) as cluster:
         if "millstream" not in request.fixturenames:
-            set_environment(monkeypatch, cluster)
+            set_environment(monkeypatch, cluster, request.config.stash[_removable])
         yield cluster
     if not request.node.stash.get(_failed, False):
         shutil.rmtree(directory, ignore_errors=True)
@@ -354,7 +373,18 @@ def _reset(request: pytest.FixtureRequest) -> None:
         if "keep_topics" not in options:
             topics.refuse_deletion(lambda fixture: _is_still_used(request, fixture))
         topics.forget()
+    _release_failed_test()
     cluster.reset(keep_topics=keep_topics)
+
+
+def _release_failed_test() -> None:
+    """Free the variables of the last test if it has failed, which ends the clients that it could not close.
+
+    pytest keeps them for a debugger, and would drop them only after the reset."""
+    if hasattr(sys, "last_value"):
+        for name in ("last_type", "last_value", "last_traceback", "last_exc"):
+            vars(sys).pop(name, None)
+        gc.collect()
 
 
 def _is_still_used(request: pytest.FixtureRequest, fixture: str) -> bool:

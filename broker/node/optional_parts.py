@@ -252,7 +252,7 @@ class OptionalParts:
 
     async def _reset_step(
         self, services: Services, step: str, metadata_offset: int, options: ResetOptions, members: OpenMembers
-    ) -> object:
+    ) -> dict[str, object]:
         if self._reset is None:
             from millstream.broker.extensions.setup.node_reset import NodeReset
 

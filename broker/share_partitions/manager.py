@@ -154,6 +154,10 @@ class SharePartitionManager:
         """For the reset of a test's cluster: `pass_time` must not affect later records with an old timestamp."""
         self._share_partitions.forget_passed_time()
 
+    async def begin_group(self, group_id: str, partitions: Collection[TopicIdPartition]) -> None:
+        """For the reset of a test's cluster: store the start offsets that the first fetch of a member would choose."""
+        await self.write_dead_letters(group_id, partitions)
+
     def forget_groups(self) -> None:
         """For the reset of a test's cluster, which deletes groups while their members still have sessions here."""
         self._share_partitions.close()

@@ -1,4 +1,4 @@
-"""Notes when the consumers of a test get partitions, and when they begin to read them. It changes no response.
+"""Notes when the consumers of a test get partitions, and when they begin to read them.
 
 A member looks up where it begins only after its group is stable. With `auto.offset.reset=latest`, it never gets the
 records that were written in between. So `Cluster.wait_for_group` and a reset compare these times of all nodes
@@ -15,11 +15,15 @@ A member may need no ListOffsets: it seeks to an offset, or keeps its position l
 proves little, because aiokafka goes on with its old positions during a rebalance. So each Fetch counts as a start that
 was `LOOKUP_S` earlier. A first Fetch with an invalid offset counts as none, which is noted as 0.
 
+If its event loop stood still during a reset, aiokafka sends a Fetch with its old positions beside the heartbeat that
+dismisses it. It would deliver those records twice, so its connections get none for `REJOIN_S`.
+
 All notes of a connection end with that connection.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -33,12 +37,16 @@ from millstream.broker.request import RequestContext, Session
 from millstream.protocol import ApiKey, ProtocolError, TopicPartition, decode
 from millstream.protocol.fetch_bytes import SplitFetch, fetch_layout
 from millstream.protocol.messages.consumer_protocol import ConsumerProtocolSubscription, decode_embedded
-from millstream.protocol.messages.fetch import FetchRequest
+from millstream.protocol.messages.fetch import FetchRequest, FetchResponse
 
 # The time that a new member gets for its start, before a Fetch without ListOffsets can stand for it.
 LOOKUP_S = 1.5
 # How long after its JoinGroup a member that may be aiokafka gets its partitions, if it sends no OffsetFetch.
 OFFSET_FETCH_S = 1.0
+# A connection stood still during a reset if it sent no Fetch for so long before the end of the reset.
+STALL_S = 3.0
+# The time that its member then gets to join again, and the wait of each Fetch meanwhile.
+REJOIN_S, EMPTY_FETCH_S = 2.0, 0.05
 
 _Times: TypeAlias = dict[TopicPartition, float]
 
@@ -69,6 +77,8 @@ class _Notes:
     # The partitions and the time of the last Fetch.
     fetched: set[TopicPartition] = field(default_factory=set)
     fetched_s: float = 0.0
+    # Until then, a connection that stood still during a reset gets no records.
+    rejoined_s: float = 0.0
 
     def starts(self) -> _Times:
         started_s = {key: max(time_s, self.looked_up_s.get(key, 0.0)) for key, time_s in self.started_s.items()}
@@ -81,6 +91,11 @@ class ConsumerStarts:
 
     def __init__(self) -> None:
         self._connections: dict[tuple[str, int], _Notes] = {}
+        self._reset_s = 0.0
+
+    def note_reset(self) -> None:
+        """Call it at the end of a reset."""
+        self._reset_s = monotonic_s()
 
     def apis(self, apis: Mapping[int, Api]) -> dict[int, Api]:
         """The same APIs, with handlers that take notes."""
@@ -159,6 +174,8 @@ class ConsumerStarts:
         return response
 
     def _fetch(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
+        if self._has_stalled(context.session):
+            return _no_records()
         notes = self._notes(context.session)
         with suppress(ProtocolError):  # the handler reports it
             named = set(_existing(services, _fetched(context.api_version, request)))
@@ -173,9 +190,18 @@ class ConsumerStarts:
                 notes.started_s.update({key: notes.fetched_s - LOOKUP_S if key in valid else 0.0 for key in new})
         return api.handle(services, context, request)
 
+    def _has_stalled(self, session: Session) -> bool:
+        """Whether this may be aiokafka with its positions from before a reset."""
+        if not session.software.reads_old_positions_until_offset_fetch:
+            return False
+        notes, now_s = self._notes(session), monotonic_s()
+        if 0 < notes.fetched_s < self._reset_s - STALL_S:
+            notes.fetched_s, notes.rejoined_s = now_s, now_s + REJOIN_S
+        return now_s < notes.rejoined_s
+
     def _repeated_fetch(self, begin_fast: Any, services: Any, connection: Connection, *arguments: Any) -> Any:
         """The fast path serves only a Fetch that has the same partitions as the last one."""
-        pending = begin_fast(services, connection, *arguments)
+        pending = None if self._has_stalled(connection.session) else begin_fast(services, connection, *arguments)
         if pending is not None:
             self._notes(connection.session).fetched_s = monotonic_s()
         return pending
@@ -192,6 +218,11 @@ def _handle(api: Api, watch: Any, services: Any, context: RequestContext, reques
     if context.session.is_internal or context.session.software.is_millstream:
         return api.handle(services, context, request)
     return watch(api, services, context, request)
+
+
+async def _no_records() -> FetchResponse:
+    await asyncio.sleep(EMPTY_FETCH_S)
+    return FetchResponse()
 
 
 def _fetched(version: int, request: Any) -> Iterator[tuple[str | bytes, Iterable[int]]]:

@@ -50,7 +50,7 @@ HOST = "127.0.0.1"
 
 Actions = Mapping[str, Callable[[], Awaitable[str | None]]]
 HealthCheck = Callable[[HttpRequest], Awaitable[HttpResponse | None]]
-ResetStep = Callable[[str, int, ResetOptions, OpenMembers], Awaitable[object]]
+ResetStep = Callable[[str, int, ResetOptions, OpenMembers], Awaitable[Mapping[str, object]]]
 
 
 class FaultControl:
@@ -106,6 +106,7 @@ class FaultControl:
     def _release(self) -> None:
         self._hold.end()
         self._members.admit()
+        self._starts.note_reset()
 
     async def _serve(self, request: HttpRequest) -> HttpResponse:
         return await self._check_health(request) or json_response(await self._answer(request))
@@ -161,7 +162,7 @@ class FaultControl:
         if step == "hold":
             self._hold.begin()
         answer = await self._reset_step(step, int(offset), options, self._members)
-        if step == "release":
+        if step == "release" and "problem" not in answer:
             self._release()
         return answer
 

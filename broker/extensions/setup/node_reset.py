@@ -6,14 +6,14 @@ order. From `hold` to `release`, faults/holding.py keeps its clients waiting:
 | step | on | what it does |
 |---|---|---|
 | `dismiss` | each node | checks that a reset is possible, reads the set-up, and dismisses members (faults/members.py) |
-| `members` | each node, if there are any | names the members that have not asked to join again |
-| `hold` | each node | gives up on those members |
+| `members` | each node, if there are any | names the members that may still ask to join again |
+| `hold` | each node | gives up on the members that have not asked |
 | `settings` | one node | restores users, ACLs, quotas and dynamic settings, which could block the later steps |
 | `coordinators` | each node | resets its transactions, groups, schemas and queue time, and notes the leader epochs |
 | `records` | each node | if topics are kept: closes its share partitions, and empties the partitions that it leads |
 | `topics` | the same one node | deletes all topics or refills the kept ones, and applies the set-up |
-| `release` | each node | only catches up |
-| `readers` | each node, if there are members | names the members that do not read again yet |
+| `release` | each node | notes the first offsets, for late members |
+| `readers` | each node, if there are members | starts share groups, removes idle members, and names the unready |
 
 A reset that keeps the topics also keeps the schemas. It deletes only the read-only copies of mirrors, in `settings`.
 
@@ -33,9 +33,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, Unreachable, check
+from millstream.broker.client.groups import find_group, list_groups
 from millstream.broker.client.node_control import call_node
+from millstream.broker.client.offsets import first_offsets
 from millstream.broker.client.registry import RegistryRefused
-from millstream.broker.extensions.faults.members import OpenMembers, has_absent_members, not_reading
+from millstream.broker.extensions.faults.members import OpenMembers, has_absent_members, not_reading, remove_from_groups
 from millstream.broker.extensions.faults.rules import ResetOptions
 from millstream.broker.extensions.schemas.resetting import decide_reset
 from millstream.broker.extensions.setup import Setup, SetupError, emptying, read_setup, removing
@@ -48,8 +50,8 @@ from millstream.broker.extensions.setup.subjects import Subjects
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import SCHEMAS, MetadataImage, is_internal
 from millstream.broker.network import Dispatcher
-from millstream.protocol import ErrorCode, KafkaError
-from millstream.protocol.messages.groups import ListedGroup, ListGroupsRequest
+from millstream.protocol import ErrorCode, KafkaError, TopicIdPartition, TopicPartition
+from millstream.protocol.messages.groups import SHARE_PROTOCOL, ListedGroup, ListGroupsRequest
 
 if TYPE_CHECKING:
     from millstream.broker.extensions.schemas.registry import SchemaRegistry
@@ -106,9 +108,7 @@ class NodeReset:
     async def _await_members(self, step: str, options: ResetOptions, members: OpenMembers) -> dict[str, object]:
         """Returns the reason for each `awaited` member, and whether the node `has_absent` members in its groups."""
         if step == "readers":
-            awaited = members.awaited
-            reports = partial(_consumer_reports, options.addresses)
-            return {"awaited": await self._with_client(lambda client: not_reading(client, awaited, reports))}
+            return {"awaited": await self._not_reading(options, members)}
         if step == "dismiss":
             if not (options.keep_topics or self._services.config.delete_topic_enable):
                 raise ClientError("a reset deletes all topics, so remove the setting delete.topic.enable=false")
@@ -119,13 +119,24 @@ class NodeReset:
         used = [each.group_id for each in await self._groups() if each.group_state != "Empty"]
         known = members.known
         has_absent = bool(used) and await self._with_client(lambda client: has_absent_members(client, used, known))
-        awaited = [each for each in members.awaited if step == "dismiss" or not each.is_joining]
+        awaited = members.awaited if step == "dismiss" else members.expected_to_join
         return {"awaited": dict.fromkeys(map(str, awaited), "has not joined again"), "has_absent": has_absent}
+
+    async def _not_reading(self, options: ResetOptions, members: OpenMembers) -> dict[str, str]:
+        # The broker chooses where a share group begins, so that need not wait until a member polls.
+        for group, assigned in (await self._with_client(_assignments_of_share_groups)).items():
+            await self._services.share_partitions().begin_group(group, [*map(self._with_topic_id, assigned)])
+        awaited, reports = members.awaited, partial(_consumer_reports, options.addresses)
+        reasons = await self._with_client(lambda client: not_reading(client, awaited, reports))
+        if idle := [each for each in members.idle if str(each) in reasons]:
+            members.give_up(idle)
+            await self._with_client(lambda client: remove_from_groups(client, idle))
+        return reasons
 
     async def _run(self, step: str, options: ResetOptions, members: OpenMembers) -> None:
         match step:
             case "hold":
-                members.give_up()
+                members.give_up([each for each in members.awaited if not each.is_joining])
             case "settings":
                 await self._wait_until(_has_all_brokers, "a broker has not joined the cluster again")
                 await self._with_client(self._reset_settings)
@@ -152,9 +163,21 @@ class NodeReset:
                 if any(epochs.get(name) != former for name, former in self._epochs.items()):
                     raise _Disturbed("a coordinator has moved")
             case "release":
+                has_old_offsets = options.keep_topics and bool(members.known)
+                members.first_offsets = await self._with_client(self._first_offsets) if has_old_offsets else {}
                 logger.info("a test has reset the cluster")
             case _:
                 raise ClientError(f"a reset has no step {step!r}")
+
+    def _first_offsets(self, client: Client) -> dict[TopicIdPartition, int]:
+        topics = [self._image.topics_by_name[name] for name in _topics_of_users(self._image)]
+        found = first_offsets(client, [(each.name, index) for each in topics for index in range(len(each.partitions))])
+        return {self._with_topic_id(key): offset for key, offset in found.items()}
+
+    def _with_topic_id(self, partition: TopicPartition) -> TopicIdPartition:
+        if (topic := self._image.topics_by_name.get(partition[0])) is None:
+            raise _Disturbed(f"topic {partition[0]} is not known yet")
+        return topic.topic_id, partition[1]
 
     def _reset_settings(self, client: Client) -> None:
         self._apply(client, Setup(users=self._setup.users, acls=self._setup.acls))
@@ -241,6 +264,12 @@ def _with_options(setup: Setup, options: ResetOptions) -> Setup:
     place = Place("the secure cluster")
     users = {name: User(place, name, password, [options.mechanism]) for name, password in options.passwords.items()}
     return Setup(users=users) | setup | (read_setup(options.setup_file) if options.setup_file else Setup())
+
+
+def _assignments_of_share_groups(client: Client) -> dict[str, set[TopicPartition]]:
+    names = [each.group_id for each in list_groups(client) if each.protocol_type == SHARE_PROTOCOL]
+    groups = filter(None, (find_group(client, name) for name in names))
+    return {group.group: {key for member in group.members for key in member.assignment} for group in groups}
 
 
 def _consumer_reports(addresses: list[str]) -> list[Any]:

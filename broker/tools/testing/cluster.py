@@ -147,7 +147,7 @@ class Cluster(ClusterClient):
         """Return the cluster to its set-up file, or make it empty if it has none: `cluster.reset()`.
 
         All nodes run afterwards, at the same addresses. Clients may stay open, and schema ids keep their meaning.
-        The reset waits until the open members of groups read again, and names those that do not after `timeout_s`.
+        The reset removes the members of groups that do not poll, and waits up to `timeout_s` until the others read.
 
         With `keep_topics`, the schemas stay, and so do the topics with their partitions and settings. The topics are
         emptied and get the seed data again. Their offsets continue."""

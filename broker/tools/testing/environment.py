@@ -13,8 +13,10 @@ if TYPE_CHECKING:
     import pytest
 
 
-def set_environment(patch: pytest.MonkeyPatch, cluster: ClusterClient) -> None:
-    """Let the environment variables of this process name `cluster`, until `patch` is undone."""
+def set_environment(patch: pytest.MonkeyPatch, cluster: ClusterClient, removable: set[tuple[str, str]]) -> None:
+    """Let the environment variables of this process name `cluster`, until `patch` is undone.
+
+    `removable` has the name and value of each variable that the suite has not set itself. It gets the new ones too."""
     command_config: str | None = ""
     outer = dict(os.environ)
     if isinstance(cluster, Cluster):
@@ -28,7 +30,9 @@ def set_environment(patch: pytest.MonkeyPatch, cluster: ClusterClient) -> None:
         directory=cluster.directory if isinstance(cluster, Cluster) else None,
         login=registry_login(cluster.client_settings),
     )
+    wanted |= {name: value for name, value in os.environ.items() - removable if not wanted.get(name)}
     for name in os.environ.keys() - wanted.keys():
         patch.delenv(name)
     for name, value in wanted.items() - os.environ.items():
         patch.setenv(name, value)
+        removable.add((name, value))

@@ -55,10 +55,33 @@ CONSUMERS = {
 }
 
 
+class Busy(threading.Event):
+    """A `stop` for `application`. Inside a `with` block, the application does not poll, and its event loop stands."""
+
+    def __init__(self):
+        super().__init__()
+        self._between_polls = threading.Barrier(2)
+        self._is_wanted = False
+
+    def is_set(self):
+        if self._is_wanted:
+            self._between_polls.wait()
+            self._between_polls.wait()
+        return super().is_set()
+
+    def __enter__(self):
+        self._is_wanted = True
+        self._between_polls.wait()
+
+    def __exit__(self, *error):
+        self._is_wanted = False
+        self._between_polls.wait()
+
+
 @contextmanager
-def application(kind, bootstrap, group, topic):
+def application(kind, bootstrap, group, topic, stop=None):
     """Yields the list of the values that have arrived."""
-    values, stop = [], threading.Event()
+    values, stop = [], stop or threading.Event()
     with ThreadPoolExecutor(1) as threads:
         running = threads.submit(CONSUMERS[kind], bootstrap, group, topic, values, stop)
         try:

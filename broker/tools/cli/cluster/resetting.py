@@ -50,16 +50,17 @@ def reset_nodes(control_directory: Path, options: ResetOptions) -> None:
         members = name_some([f"{member} {reason}" for member, reason in sorted(late.items())])
         raise ClientError(
             f"the cluster was reset, but after {options.timeout_s:g} s, {members}. Such a consumer can miss a record, "
-            "or get it twice. Close it before the reset, or let it poll during the reset, for example in its own thread"
+            "or get it twice. Close it before the reset, or raise timeout_s"
         )
 
 
 def _reset(options: ResetOptions) -> dict[str, str]:
-    """Returns the members that have not returned, each with the reason."""
+    """Returns the members that were still awaited after `timeout_s`, each with the reason."""
     addresses = options.addresses
     has_members = any(_repeat(partial(_ask_all, addresses, "dismiss")))
     late = _wait_for_members(options, "members") if has_members else {}
-    _run(addresses, "release", _repeat(partial(_clear, options)))
+    offset = _repeat(partial(_clear, options))
+    _repeat(partial(_run, addresses, "release", offset))
     return late | _wait_for_members(options, "readers") if has_members else late
 
 

@@ -99,6 +99,36 @@ def test_commands_of_tests_and_fixtures_reach_the_cluster_of_the_fixture(real, a
     assert "3 passed in" in output, output
 
 
+CONFTEST = """
+import os
+import pytest
+
+os.environ["SCHEMA_REGISTRY_URL"] = "mock://of-conftest"
+
+@pytest.fixture(scope="session", autouse=True)
+def own_variables():
+    os.environ.update(KAFKA_ADMIN_PORT="1", MILLSTREAM_SCHEMA_REGISTRY="of-fixture")
+"""
+TEST_OF_VARIABLES = """
+import os
+
+def test_variables(millstream):
+    names = "SCHEMA_REGISTRY_URL", "KAFKA_ADMIN_PORT", "MILLSTREAM_SCHEMA_REGISTRY", "MILLSTREAM_COMMAND_CONFIG"
+    assert [os.environ.get(name) for name in names] == ["mock://of-conftest", "1", "of-fixture", None]
+"""
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("workers", [1, 0])
+def test_variables_of_the_suite_stay_and_those_of_the_shell_are_removed(workers, tmp_path, monkeypatch):
+    for name in ("SCHEMA_REGISTRY_URL", "MILLSTREAM_COMMAND_CONFIG"):
+        monkeypatch.setenv(name, "of-the-shell")
+    (tmp_path / "conftest.py").write_text(CONFTEST)
+    (tmp_path / "test_application.py").write_text(TEST_OF_VARIABLES)
+    output = run_application_tests(tmp_path, f"--numprocesses={workers}")
+    assert "1 passed in" in output, output
+
+
 @pytest.mark.slow
 def test_schemas_uses_no_other_registry_when_the_cluster_of_the_test_has_none(broker, monkeypatch, capfd):
     monkeypatch.setenv("MILLSTREAM_TEST_CLUSTER", broker.bootstrap)

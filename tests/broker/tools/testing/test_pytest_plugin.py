@@ -280,3 +280,38 @@ def test_cluster_that_others_use_is_not_reset(way, broker, tmp_path, monkeypatch
 
     assert "3 passed, 2 errors" in output, output
     assert "ClusterError: the cluster at 127.0.0.1" in output
+
+
+TESTS_WITH_A_FAILURE = """
+from confluent_kafka import Consumer, ShareConsumer
+
+
+def first_values(millstream):
+    settings = {**millstream.client_settings, "group.id": "billing", "auto.offset.reset": "earliest"}
+    reader, worker = Consumer(settings), ShareConsumer({**millstream.client_settings, "group.id": "jobs"})
+    millstream.produce("orders", "tea")
+    reader.subscribe(["orders"])
+    worker.subscribe(["orders"])
+    while not (jobs := worker.poll(0.1)):
+        pass
+    worker.poll(0.1)  # it goes on fetching in the background
+    return reader, worker, [reader.poll(60).value(), jobs[0].value()]
+
+
+def test_wrong(millstream):
+    reader, worker, values = first_values(millstream)
+    assert values == [b"coffee", b"coffee"]
+
+
+def test_innocent(millstream):
+    reader, worker, values = first_values(millstream)
+    assert values == [b"tea", b"tea"]
+"""
+
+
+@pytest.mark.exhaustive
+def test_consumers_of_a_failed_test_take_no_records_from_the_next_test(tmp_path):
+    (tmp_path / "test_application.py").write_text(TESTS_WITH_A_FAILURE)
+    (tmp_path / "setup.yaml").write_text("groups: {jobs: {settings: {share.auto.offset.reset: earliest}}}")
+    output = run_application_tests(tmp_path, "--millstream-reset", "--millstream-setup=setup.yaml")
+    assert "1 failed, 1 passed in" in output, output

@@ -237,7 +237,7 @@ def test_open_transaction_is_aborted_and_an_idle_transactional_producer_continue
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
-def test_forgotten_consumer_is_named_once_and_can_neither_commit_nor_keep_its_partitions(cluster, client, protocol):
+def test_late_consumer_is_named_at_a_timeout_and_can_neither_commit_nor_keep_its_partitions(cluster, client, protocol):
     settings = {"group_id": "billing", "group_protocol": protocol, "client_id": "forgotten"}
     old, new = (consumer(cluster.bootstrap, **settings) for _ in range(2))
     with closing(old), closing(new):

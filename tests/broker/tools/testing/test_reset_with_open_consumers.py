@@ -3,15 +3,16 @@
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
+from functools import partial
 
 import pytest
 from support.processes.confluent import DEADLINE_S, consumer, take
-from support.processes.default_consumers import CONSUMERS, application
+from support.processes.default_consumers import CONSUMERS, Busy, application
 from support.waiting import wait_until
 
 import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
-from millstream.broker.client.groups import list_groups
+from millstream.broker.client.groups import find_group, list_groups
 from millstream.protocol.messages.groups import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 
 pytestmark = pytest.mark.slow
@@ -62,6 +63,60 @@ def test_each_record_arrives_once_with_two_members_on_three_nodes(setup_file, ki
 @pytest.mark.exhaustive
 def test_reset_waits_for_a_member_whose_node_was_killed(cluster):
     assert_each_record_arrives_once(cluster, "consumer", before_reset=cluster.kill)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("nodes", "keep_topics"), [(1, True), (1, False), (3, True), (3, False)])
+def test_members_that_do_not_poll_are_removed_and_get_each_record_once_when_they_return(nodes, keep_topics, tmp_path):
+    def assert_next_records_arrive(prefix):
+        sent.extend(new := [f"{prefix} {number}".encode() for number in range(10)])
+        cluster.produce("orders", [(each, each) for each in new])
+        busy.close()
+        wait_until(lambda: all(set(sent) <= set(each) for each in lists.values()), "all records have arrived")
+
+    (tmp_path / "setup.yaml").write_text("topics: {orders: {partitions: 3}}")
+    stops, sent = {kind: Busy() for kind in CONSUMERS}, []
+    with millstream.Cluster(nodes, setup=tmp_path / "setup.yaml") as cluster, ExitStack() as stack, ExitStack() as busy:
+        client = stack.enter_context(closing(Client(Bootstrap(parse_addresses(cluster.bootstrap), DEADLINE_S))))
+        start = partial(application, bootstrap=cluster.bootstrap, topic="orders")
+        lists = {kind: stack.enter_context(start(kind, group=kind, stop=stop)) for kind, stop in stops.items()}
+        for kind in CONSUMERS:
+            cluster.wait_for_group(kind)
+        assert_next_records_arrive("before")
+        for stop in stops.values():
+            busy.enter_context(stop)
+
+        cluster.reset(keep_topics=keep_topics)
+
+        assert [kind for kind in CONSUMERS if find_group(client, kind)] == ["share"]  # it joins in the background
+        assert_next_records_arrive("after")
+        for kind in CONSUMERS:
+            cluster.wait_for_group(kind)
+        assert_next_records_arrive("last")
+    assert {kind: sorted(values) for kind, values in lists.items()} == dict.fromkeys(CONSUMERS, sorted(sent))
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_member_that_joins_during_the_reset_without_polling_keeps_no_partition(cluster, protocol):
+    settings = {"group_id": "idle", "group_protocol": protocol}
+    with (
+        application("classic", cluster.bootstrap, "service", "orders"),
+        closing(consumer(cluster.bootstrap, **settings)) as old,
+        closing(consumer(cluster.bootstrap, **settings)) as new,
+        ThreadPoolExecutor() as threads,
+    ):
+        cluster.wait_for_group("service")
+        resetting = threads.submit(cluster.reset)
+        wait_until((cluster.directory / "test-control" / "resetting").exists, "the reset has begun")
+        old.subscribe(["orders"])
+        resetting.result()
+
+        new.subscribe(["orders"])
+        try:
+            assert take(new, 1)[0].value() == b"seed"
+        finally:
+            old.poll(0.1)  # librdkafka cannot close with an assignment that it has not polled for
 
 
 def test_busy_member_commits_its_record_before_the_reset_and_reads_the_seed_data_once(cluster):
