@@ -30,7 +30,7 @@ def warn(text: str) -> None:
 
 def plain_records(records: Any) -> list[Parts]:
     """The records of `produce`, with keys and values as bytes. Raises TypeError."""
-    if isinstance(records, tuple) and len(records) in (2, 3) and all(map(_is_content, records[:2])):
+    if isinstance(records, tuple) and _may_be_one_record(records):
         raise TypeError(_AMBIGUOUS_TUPLE)
     listed = [records] if isinstance(records, bytes | str | Mapping) else records
     return [(as_bytes(key), as_bytes(value), headers) for key, value, headers in map(_parts, listed)]
@@ -47,8 +47,10 @@ def records_to_encode(records: Any) -> list[Parts]:
     return [_parts(each) if isinstance(each, tuple) else (None, each, []) for each in listed]
 
 
-def _is_content(value: object) -> bool:
-    return isinstance(value, bytes | str | None)
+def _may_be_one_record(items: tuple[object, ...]) -> bool:
+    """A third item would be the headers, which are never text."""
+    has_length = len(items) == 2 or (len(items) == 3 and not isinstance(items[2], bytes | str))
+    return has_length and all(isinstance(each, bytes | str | None) for each in items[:2])
 
 
 def _parts(record: Any) -> Parts:

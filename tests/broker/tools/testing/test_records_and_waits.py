@@ -235,7 +235,7 @@ def test_share_group_is_at_the_end_when_it_has_acknowledged(cluster, client):
 
 
 @pytest.mark.parametrize(
-    "records", [("k", "v"), ("k", None), ("a", "b", "c"), ("k", "v", {"source": "shop"}), MappingProxyType({"k": "v"})]
+    "records", [("k", "v"), ("k", None), ("k", "v", None), ("k", "v", {"source": "shop"}), MappingProxyType({"k": "v"})]
 )
 def test_ambiguous_records_are_refused(cluster, records):
     with pytest.raises(TypeError, match="tuple"):
@@ -247,6 +247,7 @@ def test_ambiguous_records_are_refused(cluster, records):
     ("records", "expected"),
     [
         (["k", "v"], [(None, b"k"), (None, b"v")]),
+        (("a", "b", "c"), [(None, b"a"), (None, b"b"), (None, b"c")]),
         (("one",), [(None, b"one")]),
         ((("k", "v"), ["l", "w"]), [(b"k", b"v"), (b"l", b"w")]),
         ({"k": "v"}.items(), [(b"k", b"v")]),
