@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
 from typing import TypeVar
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import ClientError
 from millstream.broker.client.transactions import (
     ALL_IDS,
     HANGING,
@@ -24,8 +22,8 @@ from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.console.confirmation import Effect, Form, confirm, is_from_page
 from millstream.broker.extensions.console.gateway.nodes import TIMEOUT_S, ask_nodes
 from millstream.broker.extensions.console.gateway.partition_logs import REQUESTED_MAX
-from millstream.broker.extensions.console.gateway.visitor import Visitor, refusal
-from millstream.broker.extensions.console.own_thread import on_own_thread
+from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.parameters import whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
@@ -44,7 +42,7 @@ from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import DESCRIBE_CLUSTER, DESCRIBE_TRANSACTIONAL_ID, READ_TOPIC, Resource
 from millstream.broker.text import count_text
-from millstream.protocol import KafkaError, TopicPartition
+from millstream.protocol import TopicPartition
 from millstream.protocol.messages.list_offsets import LATEST
 
 # How many partitions with open transactions a page examines, and how many pages do so at the same time.
@@ -129,14 +127,8 @@ class BlockingTransactions:
         await self._run(visitor, partial(abort_transaction, found=found), ABORT_TIMEOUT_S)
 
     async def _run(self, visitor: Visitor, work: Callable[[Client], T], timeout_s: float) -> T:
-        try:
-            async with self._running:
-                with closing(visitor.blocking_client(timeout_s)) as client:
-                    return await on_own_thread(partial(work, client))
-        except KafkaError as error:
-            raise refusal(error.code, error.message) from None
-        except ClientError as error:
-            raise HttpError(HTTPStatus.CONFLICT, str(error)) from None
+        async with self._running:
+            return await run_operation(visitor, work, timeout_s)
 
 
 def _readable_partitions(visitor: Visitor, notes: list[str]) -> Steps[dict[int, list[TopicPartition]]]:

@@ -1,0 +1,46 @@
+"""How pages run the operations of `broker/operations/`, and show their plans."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+from http import HTTPStatus
+from typing import Any, TypeVar
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ClientError, InvalidArgument, TimedOut, Unreachable
+from millstream.broker.extensions.console.confirmation import Effect
+from millstream.broker.extensions.console.gateway.visitor import Visitor, refusal
+from millstream.broker.extensions.console.own_thread import on_own_thread
+from millstream.broker.network.http import HttpError
+from millstream.broker.operations.plan import Plan
+from millstream.protocol import KafkaError
+
+T = TypeVar("T")
+
+TIMEOUT_S = 10.0
+
+
+async def run_operation(visitor: Visitor, work: Callable[[Client], T], timeout_s: float = TIMEOUT_S) -> T:
+    """Make or apply a plan with the visitor's permissions. Raises HttpError.
+
+    Each call takes a thread, so the limit of the admin port's connections is also that of these threads."""
+    try:
+        with closing(visitor.blocking_client(timeout_s)) as client:
+            return await on_own_thread(partial(work, client))
+    except KafkaError as error:
+        raise refusal(error.code, error.message) from None
+    except InvalidArgument as error:
+        raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
+    except (TimedOut, Unreachable) as error:
+        raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, str(error)) from None
+    except ClientError as error:
+        raise HttpError(HTTPStatus.CONFLICT, str(error)) from None
+
+
+def effect_of(plan: Plan, button: str, **others: Any) -> Effect | None:
+    """The confirmation of a plan. None if it loses nothing. `others` are further fields of `Effect`."""
+    if not plan.losses:
+        return None
+    return Effect(title=plan.title, button=button, losses=plan.losses, counts=plan.counts, notes=plan.notes, **others)

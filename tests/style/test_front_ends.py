@@ -1,0 +1,96 @@
+"""Front ends change a cluster only through `broker/operations/`, so that each rule has one home."""
+
+import ast
+
+from style.source_files import product_files
+
+FRONT_ENDS = ("broker/tools/cli/", "broker/tools/testing/", "broker/extensions/console/", "broker/extensions/setup/")
+# The requests that change something, and the functions of `broker/client/` that send them.
+CHANGES = {
+    "topics and settings": """CreateTopicsRequest CreatePartitionsRequest DeleteTopicsRequest
+        IncrementalAlterConfigsRequest create_topic create_topics add_partitions delete_topic delete_topics
+        alter_configs alter_many_configs""",
+    "records": """ProduceRequest DeleteRecordsRequest produce_request delete_records_request delete_records Producer
+        ResumableProducer""",
+    "groups": """OffsetCommitRequest OffsetDeleteRequest DeleteGroupsRequest AlterShareGroupOffsetsRequest
+        DeleteShareGroupOffsetsRequest remove_members delete_group delete_offsets commit_offsets commit_each
+        set_start_offsets forget_topics""",
+    "moves": "AlterPartitionReassignmentsRequest ElectLeadersRequest UnregisterBrokerRequest reassign elect_leaders",
+    "access": """CreateAclsRequest DeleteAclsRequest AlterClientQuotasRequest AlterUserScramCredentialsRequest
+        create_request create_acls delete_acls alter_quotas alter_user""",
+    "transactions": "InitProducerIdRequest WriteTxnMarkersRequest abort_transaction",
+}
+# The files that do not use an operation yet. Add none.
+REMAINING = {
+    "topics and settings": {
+        "broker/extensions/console/cluster/move_limits.py",
+        "broker/extensions/console/topics/duplicates.py",
+        "broker/extensions/console/topics/settings.py",
+        "broker/extensions/console/topics/topic_actions.py",
+        "broker/extensions/setup/new_topics.py",
+        "broker/extensions/setup/removing.py",
+        "broker/extensions/setup/topics.py",
+        "broker/tools/cli/admin/configs.py",
+        "broker/tools/cli/groups/pausing.py",
+        "broker/tools/cli/partitions/moves.py",
+        "broker/tools/cli/topics/topics.py",
+    },
+    "records": {
+        "broker/extensions/console/messages/line_sending.py",
+        "broker/extensions/console/messages/topic_client.py",
+        "broker/extensions/console/topics/duplicates.py",
+        "broker/tools/cli/records/line_import.py",
+        "broker/tools/cli/records/produce.py",
+        "broker/tools/cli/topics/record_deletion.py",
+        "broker/tools/testing/cluster_client.py",
+    },
+    "groups": {
+        "broker/extensions/console/groups/group_actions.py",
+        "broker/extensions/console/groups/share_offsets.py",
+        "broker/tools/cli/groups/groups.py",
+        "broker/tools/cli/groups/reset_offsets.py",
+        "broker/tools/testing/cluster_client.py",
+    },
+    "moves": {
+        "broker/extensions/console/cluster/moves_page.py",
+        "broker/tools/cli/cluster/cluster.py",
+        "broker/tools/cli/partitions/moves.py",
+        "broker/tools/cli/partitions/partitions.py",
+        "broker/tools/cli/process_moves.py",
+    },
+    "access": {
+        "broker/extensions/console/access/access.py",
+        "broker/extensions/console/access/permissions.py",
+        "broker/extensions/setup/access.py",
+        "broker/extensions/setup/pruning.py",
+        "broker/extensions/setup/removing.py",
+        "broker/tools/cli/admin/acls.py",
+        "broker/tools/cli/admin/quotas.py",
+        "broker/tools/cli/admin/users.py",
+    },
+    "transactions": {
+        "broker/extensions/console/blocking_transactions.py",
+        "broker/extensions/setup/removing.py",
+        "broker/tools/cli/admin/transactions.py",
+    },
+}
+
+
+def test_front_ends_send_no_request_that_changes_something():
+    # The console's gateway only checks the requests of others.
+    files = [file for file in product_files() if file.name.startswith(FRONT_ENDS) and "/gateway/" not in file.name]
+    imported = {file.name: imported_names(file) for file in files}
+
+    for area, names in CHANGES.items():
+        found = {file for file in imported if imported[file].intersection(names.split())}
+        assert found == REMAINING.get(area, set()), area
+
+
+def imported_names(file):
+    return {
+        each.name
+        for node in ast.walk(file.tree)
+        if isinstance(node, ast.ImportFrom)
+        and node.module.startswith(("millstream.protocol", "millstream.broker.client"))
+        for each in node.names
+    }
