@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from millstream.broker.client.retention import DEFAULT_RETENTION_MS, POLICY, RETENTION, kept_from_ms
 from millstream.broker.metadata import RESOURCE_BROKER, MetadataImage, is_internal
 from millstream.broker.metadata.node_settings import operators_defaults, settings_of
+from millstream.broker.operations.retention import DEFAULT_RETENTION_MS, POLICY, RETENTION, kept_from_ms
 
 
 def expiring_topics(image: MetadataImage, node_id: int, oldest_ms: Mapping[str, int], now_ms: int) -> Iterator[str]:

@@ -25,9 +25,9 @@ from millstream.broker.times import looks_like_seconds
 from millstream.protocol.records import Header
 
 if TYPE_CHECKING:
-    from millstream.broker.client.retention import RetentionCheck
     from millstream.broker.extensions.schemas.values.doubts import DoubtReport
     from millstream.broker.extensions.schemas.values.encoding import Encoder
+    from millstream.broker.operations.retention import RetentionCheck
 
 INTEGER_MAX = 2**63 - 1
 FIELDS = {"key", "key_base64", "value", "value_base64", "headers", "partition", "timestamp", "offset"}

@@ -14,7 +14,6 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.new_records import NewRecords
 from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.producer import size_of
-from millstream.broker.client.retention import oldest_writable_ms
 from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.extensions.record_files.line_checks import InvalidLine, LineChecks, Lines
 from millstream.broker.extensions.record_files.lines import LineLimit, read_lines
@@ -23,6 +22,7 @@ from millstream.broker.extensions.record_files.value_lines import ValueRules
 from millstream.broker.extensions.schemas.values.framing import SIDES
 from millstream.broker.extensions.setup.description import AS_WRITTEN, Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.subjects import NO_ID
+from millstream.broker.operations.retention import oldest_writable_ms
 from millstream.protocol.records import Record, build_batch
 
 # The limits of a records file. A run that writes the records has all of them in memory, so that they fit their digest

@@ -17,7 +17,6 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
 from millstream.broker.client.producer import FIRST_SEND_BYTES, Producer
-from millstream.broker.client.retention import RetentionCheck
 from millstream.broker.exact_json import read_exactly
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.import_partitions import placed
@@ -36,6 +35,7 @@ from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
 from millstream.broker.extensions.schemas.values.framing import SIDES, Framed, SchemaUse, framed
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
+from millstream.broker.operations.retention import RetentionCheck
 from millstream.broker.security import DESCRIBE_TOPIC, WRITE_TOPIC
 from millstream.broker.text import marked_encoding
 from millstream.protocol.errors import KafkaError

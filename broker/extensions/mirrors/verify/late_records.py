@@ -26,7 +26,6 @@ from millstream.broker.client.consumer import Progress, consume, fetch_batch, fe
 from millstream.broker.client.errors import check
 from millstream.broker.client.mirrors import LATE, TABLE_TOPIC, Outcome, Skipped
 from millstream.broker.client.offsets import end_offsets, first_offsets
-from millstream.broker.client.retention import POLICY, RetentionCheck
 from millstream.broker.client.sites import SITE_TOPICS
 from millstream.broker.client.transactional_producer import TransactionalProducer, encode_records
 from millstream.broker.extensions.mirrors.outgoing.offsets import Key
@@ -35,6 +34,7 @@ from millstream.broker.extensions.mirrors.outgoing.topics import BATCH_LIMIT, pa
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.sync.remarks import name_first
 from millstream.broker.metadata_log import uuid_text
+from millstream.broker.operations.retention import POLICY, RetentionCheck
 from millstream.protocol import ErrorCode, TopicPartition
 from millstream.protocol.messages.fetch import PartitionData
 from millstream.protocol.records import BatchHeader, Record

@@ -18,12 +18,12 @@ from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
 from millstream.broker.client.producer import Producer
-from millstream.broker.client.retention import RetentionCheck
 from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.extensions.record_files.line_checks import LineChecks
 from millstream.broker.extensions.record_files.lines import LineLimit
 from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS, Encoders, Parser, Reporter, each_line, parsed
 from millstream.broker.extensions.record_files.value_lines import ValueRules
+from millstream.broker.operations.retention import RetentionCheck
 from millstream.broker.platform.heap import keep_freed_memory
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import (

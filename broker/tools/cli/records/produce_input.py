@@ -14,10 +14,10 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
-from millstream.broker.client.retention import RetentionCheck
 from millstream.broker.extensions.record_files.line_checks import InvalidLine, LineChecks, Lines
 from millstream.broker.extensions.record_files.lines import LINE_BYTES_MAX, LineLimit, UnreadableLine, read_lines
 from millstream.broker.extensions.record_files.parsing import Parser
+from millstream.broker.operations.retention import RetentionCheck
 from millstream.broker.tools.cli.output import counted
 from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.protocol.records import Header

@@ -2,7 +2,7 @@
 
 import pytest
 
-from millstream.broker.client.retention import oldest_writable_ms
+from millstream.broker.operations.retention import oldest_writable_ms
 
 
 @pytest.mark.parametrize(
