@@ -25,7 +25,7 @@ VALUE = b"v" * 16_000
 SEGMENT_BYTES = 24_000
 # Background work runs only when a row asks for it.
 SETTINGS = {
-    "log.retention.check.interval.ms": "600000",
+    "log.retention.check.interval.ms": "86400000",
     "log.cleaner.backoff.ms": "600000",
     "remote.log.manager.task.interval.ms": "600000",
 }
