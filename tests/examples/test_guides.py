@@ -29,6 +29,24 @@ def test_setup_guide_shows_the_real_output(tmp_path):
         assert [record.value for record in cluster.records("orders")] == [b"one coffee"]
 
 
+def test_sites_guide_forwards_a_record_that_was_written_while_the_link_was_down(tmp_path):
+    with millstream.Cluster() as centre:
+        places = {"centre:9092": centre.bootstrap}
+        page = guide("sites.md", tmp_path, centre, places)
+        (tmp_path / "site.yaml").write_text(page.localized(page.blocks("yaml")[0]))
+        page.run_through("topics create")
+        centre.stop()
+        with millstream.Cluster(setup=tmp_path / "site.yaml") as site, page:
+            page.use(site.bootstrap)
+            page.run_through("produce")
+            centre.start()
+            page.repeat("mirrors status")
+            page.repeat("consume")
+            page.repeat("mirrors list")
+            assert [record.value for record in centre.records("readings")] == [b"-18.5"]
+    assert len(page.text.split()) <= 500
+
+
 def test_queue_guide_shows_the_real_output(tmp_path):
     with millstream.Cluster() as cluster, guide("queues.md", tmp_path, cluster) as page:
         (tmp_path / "queue.yaml").write_text(page.blocks("yaml")[0])

@@ -193,7 +193,9 @@ class Rounds:
         self._name, self._settings, self._own = name, settings, own
         self._lasting, self._refusals, self._portion = lasting, lasting.refusals, lasting.portion
         self._transaction_ms, lasting.transaction_ms = lasting.transaction_ms, TRANSACTION_TIMEOUT_MS
-        self._new_producer = partial(TransactionalProducer, target, f"millstream-mirror-{cluster_id}-{name}")
+        # The name of a site comes first, so that an ACL for the prefix also covers its next disk.
+        owner = f"{name}-{cluster_id}" if settings.mirror_merge else f"{cluster_id}-{name}"
+        self._new_producer = partial(TransactionalProducer, target, f"millstream-mirror-{owner}")
         self._producer = self._new_producer(self._transaction_ms)
         self._table_partition = (settings.table_topic(name), 0)
         self._form = Form(settings.codec, ((SITE_HEADER, name.encode()),) if settings.mirror_merge else ())

@@ -48,6 +48,7 @@ FROM_THE_START = (
     "retention.bytes",
     "retention.ms",
 )
+MERGE_ADVICE = "If they are those of other sites or of a former disk, create the mirror again with --merge"
 OTHER_RECORDS_ADVICE = (
     "If they came after a promotion, `millstream mirrors copy-late` appends them here. When nobody needs them there, "
     "delete the topic there"
@@ -221,7 +222,7 @@ def find_starts(
             # transactions that were open at the promotion.
             found[one] = last.offset + 1
         else:
-            why = f"it has other records at the target, up to offset {end}. {OTHER_RECORDS_ADVICE}"
+            why = f"it has other records at the target, up to offset {end}. {MERGE_ADVICE}. {OTHER_RECORDS_ADVICE}"
             skip("partition", str(theirs), why)
     return found
 

@@ -187,6 +187,58 @@ def test_restored_disk_sends_exactly_what_the_centre_lacks(site, centre, tmp_pat
     assert [each.lost_records for each in site.partitions()] == [0]
 
 
+def test_older_image_of_the_disk_continues_without_a_command(site, centre, tmp_path):
+    site.create(TOPIC, "A")
+    site.merge(centre)
+    site.wait_until_sent()
+    site.copy_disk(tmp_path / "image")
+    site.send("BC")
+
+    site.replace_disk(tmp_path / "image")
+    site.send("xyz")
+
+    assert (letters(centre), site.status().warning) == ("ABCxyz", "")
+
+
+def test_newer_records_are_sent_when_the_first_of_their_epoch_is_gone(site, centre, tmp_path):
+    """No checksum can be compared, as after a compaction."""
+    site.create(TOPIC, "A")
+    site.copy_disk(tmp_path / "image")
+    site.write(TOPIC, "BCDEF")
+    site.merge(centre)
+    site.wait_until_sent()
+
+    site.replace_disk(tmp_path / "image")
+    site.write(TOPIC, "xyz", timestamp=NOW_MS + 1)
+    site.delete_before(TOPIC, 2)
+    site.stop()
+    site.start()
+    site.merge(centre)
+    site.wait_until_sent()
+
+    assert letters(centre) == "ABCDEFyz"
+
+
+def test_site_needs_only_the_acls_of_the_guide(start, site):
+    settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+    centre = start("secured", settings | {"super.users": "User:ANONYMOUS"})
+    centre.create(TOPIC)
+    for acl in (
+        f"--topic {TOPIC} --operation WRITE",
+        "--topic mirror-site.north.internal --operation CREATE --operation READ --operation WRITE",
+        "--transactional-id millstream-mirror-north- --pattern prefixed --operation WRITE",
+    ):
+        assert not run(["acls", "create", "--allow", "User:ANONYMOUS", *acl.split(), "-b", centre.bootstrap])
+    centre.stop()
+    centre.settings["super.users"] = "User:admin"
+    centre.start()
+
+    site.create(TOPIC, "AB")
+    site.merge(centre)
+    site.wait_until_sent()
+    assert centre.end_offset(TOPIC) >= 2
+
+
 def test_two_sites_with_one_name_are_noticed_and_lose_nothing(start, site, centre, capfd):
     twin = start("twin")
     for each, first in ((site, "A"), (twin, "a")):
