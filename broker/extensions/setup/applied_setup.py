@@ -14,10 +14,6 @@
 | user, NAME | the mechanisms, and the password, hashed as for SCRAM |
 | acl, its fields | empty |
 | quota, KEY, the entity | the value |
-| altered, TOPIC, KEY | empty: this retention setting has changed in the cluster since the node's start |
-
-A start shortens a retention only if the topic has kept the value that the file had before. Otherwise somebody may have
-applied the new file already, and then raised the retention again, even to its former value.
 
 A node may lack this record although its cluster has had the file: its disk is new, or its release wrote none. It cannot
 tell an operator's change from a change of the file then. So it only creates missing topics, schemas and seed data.
@@ -27,7 +23,6 @@ from __future__ import annotations
 
 import hashlib
 import logging
-import math
 import secrets
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
@@ -37,35 +32,24 @@ import msgspec
 
 from millstream.broker.client.quotas import Entity
 from millstream.broker.client.users import ITERATIONS_DEFAULT
-from millstream.broker.config import BrokerConfig, effective_topic_configs
+from millstream.broker.config import BrokerConfig
 from millstream.broker.config.node_settings import SETUP_FILE
 from millstream.broker.extensions.mirrors.settings import is_secret
 from millstream.broker.extensions.setup.description import RecordsFile, Setting, Setup, SetupError, Subject, Topic
 from millstream.broker.metadata import (
     SCHEMAS,
-    MetadataDelta,
     MetadataImage,
     PublishedSettings,
     is_internal,
     settings_by_node,
 )
 from millstream.broker.metadata.rebuilt import is_rebuilt
-from millstream.broker.metadata.records import RESOURCE_TOPIC
 from millstream.broker.security import Acl
 from millstream.wal import Filesystem, StorageError, read_checked, write_checked
 
 logger = logging.getLogger(__name__)
 
 FILE_NAME = "applied-setup"
-
-# The settings by which a topic loses records.
-RETENTION_SETTINGS = (
-    "cleanup.policy",
-    "retention.ms",
-    "retention.bytes",
-    "delete.retention.ms",
-    "min.compaction.lag.ms",
-)
 
 Key: TypeAlias = tuple[str, ...]
 
@@ -77,7 +61,7 @@ class _Stored(msgspec.Struct, frozen=True):
 
 
 class AppliedSetup:
-    """Compares a set-up file with what this node has applied. The constructor, `store` and `note` wait for the disk.
+    """Compares a set-up file with what this node has applied. The constructor and `store` wait for the disk.
 
     `former` is the metadata that the data directory had before this start, and `image` the present one."""
 
@@ -91,7 +75,6 @@ class AppliedSetup:
         self._wanted = dict(_entries(setup, self._salt))
         if stored is not None:
             self._applied = dict(stored.entries)
-            self._written: Mapping[Key, str] = self._applied
         else:
             is_known = _may_have_had_file(config, former, image)
             self._applied = {key: it for key, it in self._wanted.items() if is_known and not _only_creates(key, image)}
@@ -103,7 +86,7 @@ class AppliedSetup:
         setup, changed = self._setup, self._changed
         named = {key[:2] for key in changed}
         topics = {
-            name: self._topic_changes(topic, image) if name in image.topics_by_name else topic
+            name: self._topic_changes(topic) if name in image.topics_by_name else topic
             for name, topic in setup.topics.items()
             if ("topic", name) in named
         }
@@ -134,39 +117,14 @@ class AppliedSetup:
         if (entries := {key: value for key, value in self._wanted.items() if key not in left}) != self._applied:
             self._write(entries)
 
-    def altered_retentions(self, delta: MetadataDelta, image: MetadataImage) -> list[Key]:
-        """The entries for `note`, if this change of the metadata alters the retention of a topic of the file."""
-        return [
-            ("altered", name, key)
-            for kind, name in delta.changed_configs
-            if kind == RESOURCE_TOPIC and name in self._setup.topics
-            for key in RETENTION_SETTINGS
-            if delta.base.topic_configs(name).get(key) != image.topic_configs(name).get(key)
-        ]
-
-    def note(self, keys: Collection[Key]) -> None:
-        """Add entries to the record, after `store`."""
-        if set(keys) - self._written.keys():
-            self._write({**self._written, **dict.fromkeys(keys, "")})
-
-    def _topic_changes(self, topic: Topic, image: MetadataImage) -> Topic:
-        name, present = topic.name, image.topic_configs(topic.name)
-        settings = self._changed_settings("topic", name, topic.settings)
-        in_force = self._config.with_dynamic(
-            default=image.default_broker_configs(), broker=image.broker_configs(self._config.node_id)
-        )
-        effective = effective_topic_configs(in_force, present)
-        for key in settings.keys() & RETENTION_SETTINGS:
-            applied = self._applied.get(("topic", name, "setting", key))
-            is_altered = present.get(key) != applied or ("altered", name, key) in self._applied
-            if is_altered and _deletes_more(key, settings[key].value, str(effective[key])):
-                del settings[key]
+    def _topic_changes(self, topic: Topic) -> Topic:
+        name = topic.name
         return replace(
             topic,
             partitions=topic.partitions if ("topic", name, "partitions") in self._changed else None,
             replicas=topic.replicas if ("topic", name, "replicas") in self._changed else None,
             records=topic.records if ("topic", name, "records") in self._changed else None,
-            settings=settings,
+            settings=self._changed_settings("topic", name, topic.settings),
         )
 
     def _changed_settings(self, kind: str, name: str, settings: Mapping[str, Setting]) -> dict[str, Setting]:
@@ -198,7 +156,6 @@ class AppliedSetup:
         return stored if has_results else None
 
     def _write(self, entries: Mapping[Key, str]) -> None:
-        self._written = entries
         stored = _Stored(self._cluster_id, self._salt, list(entries.items()))
         try:
             write_checked(self._filesystem, self._path, msgspec.json.encode(stored))
@@ -273,11 +230,3 @@ def _only_creates(key: Key, image: MetadataImage) -> bool:
     if key[0] == "topic":
         return key[1] not in image.topics_by_name or key[2:] == ("records",)
     return key[0] == "schema" and len(key) == 2
-
-
-def _deletes_more(key: str, wanted: str, present: str) -> bool:
-    """Whether a topic would lose records with the `wanted` value of a setting that it keeps with the `present` one."""
-    if key == "cleanup.policy":
-        return any(each in wanted and each not in present for each in ("compact", "delete"))
-    wanted_limit, present_limit = (math.inf if int(each) < 0 else int(each) for each in (wanted, present))
-    return wanted_limit < present_limit

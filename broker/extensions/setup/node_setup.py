@@ -40,7 +40,7 @@ from millstream.broker.extensions.setup.applying import apply_with, plan_with
 from millstream.broker.extensions.setup.node_checks import StartSetup
 from millstream.broker.extensions.setup.own_client import OwnClient, OwnConnections, OwnRegistry
 from millstream.broker.handler_support import Services
-from millstream.broker.metadata import MetadataDelta, MetadataImage, name_some
+from millstream.broker.metadata import MetadataImage, name_some
 from millstream.broker.network import Address, Dispatcher
 from millstream.broker.security import SCRAM_MECHANISMS, credential_of, salt_password
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError
@@ -132,15 +132,10 @@ class NodeSetup:
             read = partial(AppliedSetup, of_file, filesystem, services.config, former=former, image=image)
             applied = await self._in_thread(read)
             unchecked = await self._apply_changes(applied.changes)
-            services.metadata.subscribe(partial(self._note_retentions, applied))
             await self._in_thread(partial(applied.store, without_records=unchecked))
             if applied.changes(image) != of_file:
                 await self._in_thread(self._warn_of_differences)
         logger.info("the set-up is applied")
-
-    def _note_retentions(self, applied: AppliedSetup, delta: MetadataDelta, image: MetadataImage) -> None:
-        if keys := applied.altered_retentions(delta, image):
-            self._thread.submit(applied.note, keys)
 
     async def _apply_changes(self, changes_for: Callable[[MetadataImage], Setup]) -> Collection[str]:
         """Returns the topics whose first records could not be checked."""

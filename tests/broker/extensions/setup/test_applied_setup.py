@@ -128,7 +128,7 @@ def test_node_without_a_record_only_creates_what_is_missing(start, path, has_had
     assert names(start(FILE.replace("first-secret", "second-secret"))) == {"alice"}
 
 
-def test_restored_cluster_keeps_the_record_and_a_recovered_one_gets_the_file_but_keeps_its_records(start):
+def test_restored_cluster_keeps_the_record_and_a_recovered_one_gets_the_file(start):
     start()
     assert start(now=image(cluster_id="restored")) == Setup()
 
@@ -136,26 +136,3 @@ def test_restored_cluster_keeps_the_record_and_a_recovered_one_gets_the_file_but
     changes = names(start(now=recovered))
 
     assert {"alice", "READ", "segment.ms"} <= changes
-    assert "retention.ms" not in changes
-
-
-@pytest.mark.parametrize(
-    ("key", "former", "present", "wanted", "is_applied"),
-    [
-        ("retention.ms", "1000", "9000", "2000", False),
-        ("retention.ms", "1000", None, "2000", False),
-        ("retention.bytes", "1000", "-1", "2000", False),
-        ("min.compaction.lag.ms", "1000", "9000", "2000", False),
-        ("cleanup.policy", "compact", "delete", "compact,delete", False),
-        ("cleanup.policy", "compact", "compact", "delete", True),
-        ("retention.ms", "1000", "1000", "500", True),
-        ("retention.ms", "1000", "9000", "-1", True),
-        ("retention.ms", "1000", None, "-1", True),
-        ("max.message.bytes", "1000", "9000", "2000", True),
-    ],
-)
-def test_start_deletes_no_records_that_an_operator_keeps(start, path, key, former, present, wanted, is_applied):
-    text = f"topics: {{orders: {{settings: {{{key}: 'VALUE'}}}}}}"
-    start(text.replace("VALUE", former))
-    now = image(settings=present and {key: present}, with_file=[1], path=str(path))
-    assert (key in names(start(text.replace("VALUE", wanted), now))) == is_applied

@@ -147,21 +147,6 @@ def test_restart_applies_what_has_changed_in_the_file_and_keeps_manual_changes(f
     assert "create user intern" in warning
 
 
-def test_restart_keeps_a_retention_that_was_raised_to_its_former_value_after_apply(file, start_broker, capfd):
-    broker = start_broker({"setup.file": str(file)})
-    file.write_text(SETUP.replace("60000000", "1000"))
-    for command in (f"apply {file}", "configs alter topic orders --set retention.ms=60000000"):
-        assert run([*command.split(), "-b", broker.bootstrap]) == 0
-
-    broker.restart()
-    assert "60000000" in shown(broker, capfd, "configs describe topic orders")
-
-    for value in ("70000000", "2000"):  # without a manual change, the file decides again
-        file.write_text(SETUP.replace("60000000", value))
-        broker.restart()
-    assert changes_of_last_start(broker) == ["set-up: alter topic orders: retention.ms=2000 (was 70000000)"]
-
-
 @pytest.mark.exhaustive
 def test_upgrade_keeps_manual_changes_and_the_former_release_starts_again(file, tmp_path, capfd):
     file.write_text(SETUP + INTERN)
