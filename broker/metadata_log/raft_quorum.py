@@ -500,7 +500,7 @@ class RaftQuorum:
         if entries[-1].term == self._soft.term and self._node.is_leader and self._active_term != self._soft.term:
             self._active_term = self._soft.term
             self.watch.notify(self)
-        self._snapshots.applied(sum(len(entry.data) for entry in entries))
+        self._snapshots.applied(entries)
 
     # --- failure -------------------------------------------------------------------------------------------------
 

@@ -30,12 +30,14 @@ from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log.log_storage import LogStorage
 from millstream.broker.metadata_log.snapshot_file import Snapshot, snapshot_of
 from millstream.broker.platform.free_space import SPACE_RETRY_S
-from millstream.raft import Message, RaftNode, Ready
+from millstream.raft import Entry, Message, RaftNode, Ready
 from millstream.wal import OutOfSpace, StorageError
 
 # How many Readies (batches of the Raft core's output) may wait for the disk. Further changes collect in the core.
 READIES_PENDING_MAX = 256
 STALLED_S = 0.25
+# A snapshot is also taken after this many entries, because in memory a small one takes several times its size.
+ENTRIES_PER_SNAPSHOT_MAX = 8192
 
 _Staged = tuple[Ready, Snapshot | None]
 
@@ -229,9 +231,10 @@ class SnapshotTaker:
         self._bytes = 0
         self._task: asyncio.Task[None] | None = None
 
-    def applied(self, size_bytes: int) -> None:
+    def applied(self, entries: Sequence[Entry]) -> None:
         """Count the bytes of applied entries. Starts a snapshot when enough have collected."""
-        self._bytes += size_bytes
+        bytes_min = self._interval_bytes // ENTRIES_PER_SNAPSHOT_MAX
+        self._bytes += sum(max(bytes_min, len(entry.data)) for entry in entries)
         if self._bytes >= self._interval_bytes and self._task is None:
             self._bytes = 0
             self._task = start_task(self._run(), TaskKind.ROUTINE, name="metadata-snapshot")

@@ -14,10 +14,13 @@ from millstream.broker.controller.mirrors import (
     Refusals,
     RemoveMirror,
     ResumeFailed,
+    SentChange,
     SetMirror,
+    SetSentOffsets,
     SetTopicState,
     SourceTopic,
     decide_mirror_change,
+    settings_checksum,
 )
 from millstream.broker.extensions.mirrors.incoming.mirrored_partition import with_event
 from millstream.broker.metadata import (
@@ -33,7 +36,11 @@ from millstream.broker.metadata import (
     MirrorState,
     PartitionRecord,
     RemoveTopicRecord,
+    SentOffsets,
+    SentProgress,
     TopicRecord,
+    decode_snapshot,
+    encode_snapshot,
 )
 from millstream.protocol.errors import KafkaError
 
@@ -264,3 +271,41 @@ def test_stop_can_be_repeated_while_some_partitions_are_done(cluster: Cluster) -
     cluster.report(0, stopping)
     cluster.report(0, msgspec.structs.replace(stopping, state=MirrorState.STOPPED))
     assert not cluster.decide(SetTopicState("main", [SOURCE_ID], MirrorState.STOPPING))
+
+
+def sending(level: int = 36) -> tuple[Cluster, int]:
+    """A cluster with the outgoing mirror `up` and a topic, and the checksum of the mirror's settings."""
+    cluster = Cluster(level)
+    cluster.replay(TopicRecord("orders", SOURCE_ID), PartitionRecord(SOURCE_ID, 0, [1], [1], 1))
+    cluster.decide(SetMirror("up", "target", {"bootstrap.servers": "h:1", "mirror.direction": "out"}, is_new=True))
+    return cluster, settings_checksum(cluster.image.mirrors["up"])
+
+
+def test_progress_keeps_the_choices_of_an_operator_and_is_part_of_a_snapshot() -> None:
+    cluster, checksum = sending()
+    for fields in ({"progress": SentProgress(5)}, {"accepted_records": 2}, {"progress": SentProgress(9)}):
+        changes = [SentChange(topic_id, 0, **fields) for topic_id in (SOURCE_ID, FRESH_ID)]
+        cluster.decide(SetSentOffsets("up", checksum, changes))
+
+    restored = Cluster()
+    restored.image = EMPTY_IMAGE
+    restored.replay(*decode_snapshot(encode_snapshot(cluster.image))[1])
+    assert restored.image.sent_offsets == {"up": {(SOURCE_ID, 0): SentOffsets(SentProgress(9), accepted_records=2)}}
+
+
+def test_progress_of_a_deleted_mirror_frees_no_records_of_a_new_one_with_its_name() -> None:
+    cluster, checksum = sending()
+    progress = SetSentOffsets("up", checksum, [SentChange(SOURCE_ID, 0, SentProgress(5))])
+    cluster.decide(progress)
+    cluster.decide(RemoveMirror("up"))
+    cluster.decide(SetMirror("up", "other", {"bootstrap.servers": "h:2", "mirror.direction": "out"}, is_new=True))
+
+    with pytest.raises(KafkaError, match="was changed in the meantime"):
+        cluster.decide(progress)
+    assert not cluster.image.sent_offsets
+
+
+def test_progress_is_not_stored_while_the_previous_release_may_read_the_metadata() -> None:
+    cluster, checksum = sending(level=35)
+    with pytest.raises(KafkaError, match="features upgrade"):
+        cluster.decide(SetSentOffsets("up", checksum, [SentChange(SOURCE_ID, 0, SentProgress(5))]))

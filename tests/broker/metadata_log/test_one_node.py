@@ -29,6 +29,7 @@ from millstream.broker.metadata import (
 from millstream.broker.metadata.records import RESOURCE_GROUP
 from millstream.broker.metadata_log import QuorumSettings, RaftQuorum, log_storage
 from millstream.broker.metadata_log.raft_quorum import ENTRY_BYTES_MAX
+from millstream.broker.metadata_log.ready_loop import ENTRIES_PER_SNAPSHOT_MAX
 from millstream.broker.metadata_log.snapshot_file import SnapshotFile, snapshot_of
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.raft import Configuration, EntryKind
@@ -78,6 +79,14 @@ def test_no_snapshot_is_written_before_the_log_has_grown_enough() -> None:
     with MetadataNode() as node:
         fill(node, 3)
         assert not node.filesystem.exists(f"{METADATA}/snapshot")
+
+
+@pytest.mark.exhaustive
+def test_many_small_entries_lead_to_a_snapshot_before_they_fill_the_interval() -> None:
+    with MetadataNode(snapshot_interval_bytes=4 << 20) as node:
+        for _ in range(ENTRIES_PER_SNAPSHOT_MAX + 10):
+            node.propose(FeatureLevelRecord(METADATA_VERSION, NEWEST_LEVEL))
+        assert node.filesystem.exists(f"{METADATA}/snapshot")
 
 
 def test_node_continues_when_a_snapshot_cannot_be_written() -> None:

@@ -67,6 +67,8 @@ class Holds:
 
     def _sent_end(self, mirror: Mirror, log: PartitionLog) -> int:
         """The offset before which the mirror needs no record of this log."""
+        if not log.is_open:
+            return 0
         offset, leader_epoch = 0, -1
         stored = self._services.metadata.image.sent_offsets.get(mirror.name, {}).get((log.topic_id, log.partition))
         if stored is not None:

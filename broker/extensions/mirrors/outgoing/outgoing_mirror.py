@@ -34,6 +34,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import STALLED, MirrorStatus, PartitionStatus, SentEnds, Skipped, TopicStatus
 from millstream.broker.client.offsets import list_offsets
 from millstream.broker.client.transactional_producer import BatchRefused
+from millstream.broker.config import MIN_ISR
 from millstream.broker.controller.mirrors import Change, settings_checksum
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.slices import Steps
@@ -299,8 +300,8 @@ class Outgoing:
 
     def _refreshed(self, skipped: list[Skipped]) -> None:
         assert self._session is not None
-        # A setting that is excluded on purpose needs no attention. `sync` and `verify` still list it.
-        self._skipped = [each for each in skipped if EXCLUDED not in each.why]
+        # Each cluster has its own min.insync.replicas, so that difference needs no attention. `sync` still lists it.
+        self._skipped = [each for each in skipped if not (each.name.startswith(f"{MIN_ISR} ") and EXCLUDED in each.why)]
         self._left_out = self._session.left_out
         self._problem, self._refreshed_ms = "", self._services.clock.now_ms()
 

@@ -3,7 +3,7 @@
 The target's table of offsets says where copying resumes. This progress follows it, and is never ahead of a committed
 transaction. `backlog.py` stores it in the metadata, so that it is known while the target is unreachable.
 
-The mirror's thread writes `_reached`, and the event loop writes `_starts`. Both only replace whole values.
+The mirror's thread writes `_reached`, and the event loop writes the other tables. Both only replace whole values.
 """
 
 from __future__ import annotations
@@ -23,6 +23,8 @@ class Progress:
         self._reached: dict[TopicIdPartition, SentProgress] = {}
         # The first offsets of partitions that the mirror had not sent when it first saw them.
         self._starts: dict[TopicIdPartition, SentProgress] = {}
+        # The leaders' log start offsets, as of the last measurement.
+        self._log_starts: dict[TopicIdPartition, int] = {}
         # The topics and their numbers of partitions when the mirror began on this node.
         self._first_topics = image().topics_by_id
 
@@ -54,12 +56,13 @@ class Progress:
 
     def note_start(self, key: TopicIdPartition, start_offset: int) -> None:
         """Records that were deleted before the mirror existed are not lost."""
+        self._log_starts[key] = start_offset
         if self.of(key) is None:
             self._starts[key] = SentProgress(start_offset)
 
     def keep_only(self, keys: Collection[TopicIdPartition]) -> None:
         """Forget the partitions of deleted topics. The next round of the thread restores any others."""
-        for known in (self._reached, self._starts):
+        for known in (self._reached, self._starts, self._log_starts):
             for key in [key for key in list(known) if key not in keys]:
                 del known[key]
 
@@ -80,13 +83,13 @@ class Progress:
     def after_round(
         self, partitions: Mapping[TopicPartition, SentPartition], refusals: Mapping[TopicPartition, Refusal]
     ) -> None:
-        """Note the progress of a committed round, and pass on an operator's wish to skip records."""
+        """Note the progress of a round, and end the wait for refused records that are skipped or deleted."""
         stored = self._image().sent_offsets.get(self._name, {})
         for one, sent in partitions.items():
             refusal, known = refusals.get(one), self._reached.get(sent.key)
             if refusal is not None and refusal.record_offset >= 0 and sent.key in stored:
                 sent.skipped_end_offset = stored[sent.key].skipped_end_offset
-                if refusal.record_offset < sent.skipped_end_offset:
+                if refusal.record_offset < max(sent.skipped_end_offset, self._log_starts.get(sent.key, 0)):
                     refusal.retry_at_s = 0.0
             # The position means nothing while this log may have other records before it than the target.
             is_doubtful = sent.checksum >= 0 or (refusal is not None and refusal.retry_at_s == math.inf)

@@ -150,6 +150,8 @@ class OutgoingSession:
         for one, sent in list(self.partitions.items()):
             if one[0] not in topics or uuid_text(topics[one[0]].topic_id) != sent.offsets.topic_id:
                 del self.partitions[one]  # the topic was deleted here
+                self._lasting.refusals.pop(one, None)
+                self._lasting.bytes_copied.pop(sent.key, None)
         self._prepare_topics(topics, skip)
         for (name, index), sent in self.partitions.items():
             if sent.key is NO_KEY:

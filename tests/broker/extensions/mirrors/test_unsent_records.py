@@ -22,14 +22,18 @@ from millstream.broker.client.mirrors import (
     describe_mirror,
     send_command,
 )
+from millstream.broker.client.requests import produce_request
 from millstream.broker.client.topics import delete_topics
 from millstream.broker.cluster import write_first_features
 from millstream.broker.extensions.admin.mirror_metrics import mirror_families, read_mirrors
 from millstream.broker.extensions.admin.node_metrics import health_families
-from millstream.broker.metadata import METADATA_VERSION
+from millstream.broker.metadata import METADATA_VERSION, SentOffsets, SentOffsetsRecord, SentProgress
+from millstream.broker.metadata_log import append_as_only_voter
 from millstream.broker.releases import BASE_LEVEL
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.config_numbers import ResourceType
+from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
+from millstream.protocol.records import Record, build_batch
 from millstream.wal import OsFilesystem
 
 pytestmark = pytest.mark.slow
@@ -123,7 +127,6 @@ def restart(node):
 def test_unsent_records_outlast_their_retention_and_a_restart_until_they_are_sent(site, centre, kind):
     forward(site, centre)
     assert metric(site, "kafka_mirror_bytes_total") > [0]
-    assert not describe_mirror(site.client, "up").skipped
     configure(site, retention_ms=1)
     wait_until(lambda: is_empty(site, TOPIC))
     centre.stop()
@@ -203,6 +206,16 @@ def test_refused_record_fails_health_until_the_command_of_the_status_skips_it(si
 
 
 @pytest.mark.exhaustive
+def test_healthy_status_does_not_list_the_minimum_of_replicas(site, centre):
+    site.create(TOPIC, configs={"min.insync.replicas": "2", "message.timestamp.type": "LogAppendTime"})
+    forward(site, centre, letters="")
+
+    skipped = wait_until(lambda: describe_mirror(site.client, "up").skipped)
+
+    assert [each.name for each in skipped] == ["message.timestamp.type of readings"]
+
+
+@pytest.mark.exhaustive
 def test_skip_leaves_out_only_refused_records(site, centre, kind):
     forward(site, centre)
     for letters in ("XY", "C", "Z", "D"):
@@ -256,10 +269,91 @@ def test_records_wait_for_the_slowest_mirror_until_it_is_deleted(site, centre, t
     wait_for_retention(site)
     assert site.read(TOPIC).endswith("C")
 
-    send_command(site.client, DeleteMirror("second"), Outcome)
+    outcome = send_command(site.client, DeleteMirror("second"), Outcome)
 
+    assert outcome.messages == ["Not sent: 1 of the records. Without the mirror, they expire as usual."]
     wait_until(lambda: is_empty(site, TOPIC))
     assert list(site.services.metadata.image.sent_offsets) == ["up"]
+
+
+@pytest.mark.exhaustive
+def test_partition_goes_on_without_a_pause_when_its_refused_record_is_deleted(site, centre):
+    site.mirror_settings = {**MIRROR, "mirror.failed.retry.max.backoff.ms": "300000"}
+    forward(site, centre)
+    site.write(TOPIC, "X", timestamp=NOW_MS + 3 * DAY_MS)
+    site.write(TOPIC, "C")
+    wait_until(lambda: findings(site))
+
+    site.delete_before(TOPIC, 3)
+
+    wait_until(lambda: centre.read(TOPIC) == "ABC")
+    assert numbers(site)[0][1] == 1
+    assert [each.kind for each in findings(site)] == ["mirror_lost_records"]
+
+
+@pytest.mark.exhaustive
+def test_remote_segments_wait_for_the_mirror_and_local_ones_do_not(tmp_path, centre):
+    (tmp_path / "store").mkdir()
+    store = {"remote.log.storage.system.enable": "true", "rsm.config.url": f"file://{tmp_path}/store"}
+    with ThreadNode(tmp_path / "site", {**SITE, **store, "remote.log.manager.task.interval.ms": "10"}) as site:
+        send_command(site.client, CreateMirror("up", {**MIRROR, "bootstrap.servers": centre.bootstrap}), Outcome)
+        centre.stop()
+        for topic in (TOPIC, "__witness"):
+            site.create(topic, "AB", configs={"remote.storage.enable": "true", "retention.ms": "1"})
+            wait_until(lambda topic=topic: site.services.partitions.find(topic, 0).log.log_start_offset == 2)
+        wait_for_retention(site)
+        assert site.read(TOPIC) == "AB"
+
+        centre.start()
+
+        wait_until(lambda: is_empty(site, TOPIC))
+        assert centre.read(TOPIC) == "AB"
+
+
+@pytest.mark.exhaustive
+def test_tombstone_stays_until_it_is_sent(tmp_path, centre):
+    compacted = {"cleanup.policy": "compact", "delete.retention.ms": "0", "max.compaction.lag.ms": "1"}
+
+    def values(node, topic):
+        log = Log(node.client, (topic, 0))
+        return [record.value for record in log.records(log.start(), log.end())]
+
+    with ThreadNode(tmp_path / "site", {"log.cleaner.backoff.ms": "10"}) as site:
+        send_command(site.client, CreateMirror("up", {**MIRROR, "bootstrap.servers": centre.bootstrap}), Outcome)
+        centre.stop()
+        for topic in (TOPIC, "__witness"):
+            site.create(topic, "A", configs=compacted)
+            batch = build_batch([Record(0, NOW_MS, b"a", None)])
+            request = produce_request({(topic, 0): batch}, acks=ACKS_ALL, timeout_ms=site.client.timeout_ms)
+            site.client.leader(topic, 0).send(request, ProduceResponse, max_version=11)
+            site.write(topic, "B")
+        wait_until(lambda: values(site, "__witness") == [b"B"])
+        assert values(site, TOPIC) == [None, b"B"]
+
+        centre.start()
+
+        wait_until(lambda: values(site, TOPIC) == [b"B"])
+        assert values(centre, TOPIC) == [None, b"B"]
+
+
+@pytest.mark.exhaustive
+def test_new_records_wait_when_they_get_the_offsets_of_sent_ones_that_were_lost(site, centre):
+    forward(site, centre)
+    wait_until(lambda: stored_offsets(site) == [2])
+    centre.stop()
+    site.stop()
+    # As after a power failure without fsync: the target had one more record of this leader epoch.
+    topic_id = site.services.metadata.image.topics_by_name[TOPIC].topic_id
+    stored = site.services.metadata.image.sent_offsets["up"][topic_id, 0]
+    ahead = SentOffsets(SentProgress(3, stored.progress.leader_epoch, 3))
+    append_as_only_voter(OsFilesystem(), f"{site.data}/metadata", 1, [SentOffsetsRecord("up", topic_id, 0, ahead)])
+    site.start()
+    site.write(TOPIC, "C")
+
+    configure(site, retention_ms=1)
+
+    wait_for_retention(site)
+    assert site.read(TOPIC).endswith("C")
 
 
 @pytest.mark.exhaustive
@@ -275,8 +369,16 @@ def test_metadata_forget_deleted_and_excluded_topics(site, centre):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("is_upgraded", [True, False])
-def test_leader_keeps_records_for_a_mirror_on_another_node(tmp_path, centre, is_upgraded):
+def test_leader_keeps_records_for_a_mirror_on_another_node(tmp_path, centre):
+    check_two_leaders(tmp_path, centre, is_upgraded=True)
+
+
+@pytest.mark.exhaustive
+def test_records_are_kept_and_freed_before_the_upgrade_is_finished(tmp_path, centre):
+    check_two_leaders(tmp_path, centre, is_upgraded=False)
+
+
+def check_two_leaders(tmp_path, centre, *, is_upgraded):
     controller, *brokers = controller_and_brokers(tmp_path)
     if not is_upgraded:
         controller.data.mkdir(parents=True)
