@@ -207,7 +207,9 @@ class NodeSettings:
         "test-control in the data directory.",
     )
     test_replicas_max: int | None = integer(
-        None, "For tests only: a topic of the set-up file gets at most this many replicas.", minimum=1
+        None,
+        "For tests only: a topic of the set-up file gets at most this many replicas, and its mirrors are left out.",
+        minimum=1,
     )
 
 

@@ -46,9 +46,9 @@ def checked_setup(config: BrokerConfig, *, metadata: MetadataImage | None, broke
 
     `metadata` is the cluster's metadata, or None if this node does not have them yet. Checks that depend on dynamic
     broker settings are then skipped. `brokers_max` is None if any number of brokers can join."""
-    of_file = (
-        read_setup(config.setup_file).with_replicas_max(config.test_replicas_max) if config.setup_file else Setup()
-    )
+    replicas_max = config.test_replicas_max
+    of_file = read_setup(config.setup_file, with_mirrors=replicas_max is None) if config.setup_file else Setup()
+    of_file = of_file.with_replicas_max(replicas_max)
     of_variable = _with_possible_replicas(topics_from_variable(config.create_topics), brokers_max)
     setup = of_variable | of_file
     in_force = None

@@ -263,7 +263,11 @@ def _with_options(setup: Setup, options: ResetOptions) -> Setup:
     """The set-up that a reset returns to. Raises SetupError."""
     place = Place("the secure cluster")
     users = {name: User(place, name, password, [options.mechanism]) for name, password in options.passwords.items()}
-    return Setup(users=users) | setup | (read_setup(options.setup_file) if options.setup_file else Setup())
+    return (
+        Setup(users=users)
+        | setup
+        | (read_setup(options.setup_file, with_mirrors=False) if options.setup_file else Setup())
+    )
 
 
 def _assignments_of_share_groups(client: Client) -> dict[str, set[TopicPartition]]:

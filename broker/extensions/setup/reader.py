@@ -94,8 +94,12 @@ _OPERATIONS = {word_of(each): each for each in Operation}
 _ENTITY_KEYS = dict(zip(("user", "client", "ip"), ENTITY_TYPES, strict=True))
 
 
-def read_setup(path: str | os.PathLike[str], environment: Mapping[str, str] = os.environ) -> Setup:
-    """Read a set-up file and its schemas. `environment` has the passwords. Raises SetupError."""
+def read_setup(
+    path: str | os.PathLike[str], environment: Mapping[str, str] = os.environ, *, with_mirrors: bool = True
+) -> Setup:
+    """Read a set-up file and its schemas. `environment` has the passwords. Raises SetupError.
+
+    Tests read it without its mirrors: the file can be that of production, and name the clusters of production."""
     root = read_tree(os.fspath(path))
     # Ignore keys that begin with x-. As in compose files, they only hold YAML anchors.
     own = {key: node for key, node in root.entries().items() if not key.startswith("x-")}
@@ -109,7 +113,7 @@ def read_setup(path: str | os.PathLike[str], environment: Mapping[str, str] = os
         users={node.name: _user(node, environment) for node in _named(users)},
         acls=_acls(acls),
         quotas=_quotas(quotas),
-        mirrors={node.name: _mirror(node, environment) for node in _named(mirrors)},
+        mirrors={node.name: _mirror(node, environment) for node in _named(mirrors) if with_mirrors},
     )
     return replace(setup, topics=with_checked_subjects(setup, schemas.entries()))
 

@@ -17,7 +17,8 @@ def apply_to_running(path: str | PathLike[str], cluster: ClusterClient) -> None:
     """Apply a set-up file to a running cluster. Raises ClusterError unless all of it is applied."""
     bootstrap = Bootstrap(parse_addresses(cluster.bootstrap), WAIT_TIMEOUT_S, cluster._security())
     try:
-        setup = read_setup(path).with_replicas_max(len(cluster.nodes) if isinstance(cluster, Cluster) else None)
+        replicas_max = len(cluster.nodes) if isinstance(cluster, Cluster) else None
+        setup = read_setup(path, with_mirrors=False).with_replicas_max(replicas_max)
         registry = with_login(cluster.schema_registry.partition(",")[0], registry_login(cluster.client_settings))
         outcome = apply_setup(setup, bootstrap, registry=registry or None)
     except SetupError as error:

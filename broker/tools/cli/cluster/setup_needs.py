@@ -46,7 +46,7 @@ def setup_needs(settings: Mapping[str, str]) -> SetupNeeds:
     from millstream.broker.extensions.setup import read_setup
 
     environment = _WithRandomPasswords()
-    setup = read_setup(settings[SETUP_FILE], environment)
+    setup = read_setup(settings[SETUP_FILE], environment, with_mirrors=False)
     needed = {"schema.registry.enable": "true"} if setup.schemas else {}
     if setup.acls and settings.keys().isdisjoint({AUTHORIZER, "listeners"}):
         needed[AUTHORIZER] = STANDARD_AUTHORIZER

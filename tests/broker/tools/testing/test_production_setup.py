@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+from contextlib import closing
 
 import pytest
 from confluent_kafka import KafkaError, Producer
@@ -10,9 +11,12 @@ from support.processes.application_tests import run_application_tests
 from support.processes.confluent import deliver, delivery_error
 
 import millstream
+from millstream.broker.client.client import Bootstrap, Client, parse_addresses
+from millstream.broker.client.mirrors import describe_mirrors
 from millstream.broker.config import BrokerConfig
 from millstream.broker.extensions.setup.node_checks import checked_setup
 from millstream.broker.tools.cli.cluster.setup_needs import AUTHORIZER, setup_needs
+from millstream.broker.tools.testing.running_setup import apply_to_running
 
 CLUSTER_RUN = [sys.executable, "-m", "millstream", "cluster", "run"]
 SETUP = r"""
@@ -122,3 +126,16 @@ def test_cluster_run_is_secure_without_a_file(tmp_path):
     command = [*CLUSTER_RUN, "--secure", "--", "sh", "-c", script]
     output = subprocess.check_output(command, text=True, env={**os.environ, "TMPDIR": str(tmp_path)})
     assert "security.protocol=SASL_SSL" in output
+
+
+@pytest.mark.slow
+def test_mirrors_of_production_are_left_out(tmp_path):
+    mirror = "{to: '127.0.0.1:1', merge: true, command_config: only-in-production.properties}"
+    (file := tmp_path / "site.yaml").write_text(f"topics:\n  readings:\nmirrors:\n  up: {mirror}\n")
+
+    with millstream.Cluster(setup=file) as cluster:
+        apply_to_running(file, cluster)
+        cluster.reset()
+
+        with closing(Client(Bootstrap(parse_addresses(cluster.bootstrap), 30))) as client:
+            assert (client.partitions("readings"), describe_mirrors(client)) == ([0], [])
