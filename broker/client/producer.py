@@ -24,12 +24,12 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import ClientError, InvalidRecord, TimedOut, Unreachable, check
 from millstream.broker.client.new_records import NewRecords
-from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.requests import produce_request
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from millstream.protocol.messages.produce import ACKS_ALL, PartitionProduceResponse, ProduceResponse
 from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
+from millstream.protocol.partitioner import partition_of
 from millstream.protocol.records import (
     BatchHeader,
     Compression,
@@ -172,7 +172,7 @@ class _SafeSizes:
 class Producer:
     """Collects records in batches, and sends them when there are enough. `flush` sends the rest.
 
-    Ask `PartitionerCheck` and `RetentionCheck` before you add the records of a user.
+    Keys without a partition are placed as Java's client does. `operations/imports.py` writes the records of users.
 
     With `compresses_too_large`, a record that the topic refuses for its size is sent again with compression.
     The producer holds about twice `send_bytes_max`."""
@@ -185,7 +185,6 @@ class Producer:
         acks: int = ACKS_ALL,
         compression: Compression = Compression.NONE,
         partition: int | None = None,
-        partitioner: Partitioner = Partitioner.JAVA,
         compresses_too_large: bool = False,
         send_bytes_max: int = SEND_BYTES_MAX,
     ) -> None:
@@ -201,7 +200,6 @@ class Producer:
         self._max_version = PRODUCE_BY_NAME_MAX_VERSION if found.topic_id == NO_TOPIC_ID else None
         self._partition_count = len(found.partitions)
         self._fixed_partition = partition
-        self._partitioner = partitioner
         self._sticky_partition = self._sticky_bytes = 0
         self._batches = _Batches()
         self._collected_bytes = 0
@@ -314,10 +312,11 @@ class Producer:
             raise MissingPartition(records.numbers[index], self._topic, given[index])
         if not (unplaced := given.count(None)):
             return cast("Sequence[int]", given)
-        chosen = self._partitioner.partitions_of(keys, count, self._sticky_partition)
-        if unplaced < len(given):
-            return [other if own is None else own for own, other in zip(given, chosen, strict=True)]
-        return chosen
+        sticky = self._sticky_partition
+        if unplaced == len(given):
+            return [sticky if key is None else partition_of(key, count) for key in keys]
+        pairs = zip(keys, given, strict=True)
+        return [own if own is not None else sticky if key is None else partition_of(key, count) for key, own in pairs]
 
     def _leave_sticky_partition(self) -> None:
         self._sticky_partition, self._sticky_bytes = (self._sticky_partition + 1) % self._partition_count, 0

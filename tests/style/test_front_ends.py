@@ -24,7 +24,6 @@ CHANGES = {
 REMAINING = {
     "topics and settings": {
         "broker/extensions/console/cluster/move_limits.py",
-        "broker/extensions/console/topics/duplicates.py",
         "broker/extensions/console/topics/settings.py",
         "broker/extensions/console/topics/topic_actions.py",
         "broker/extensions/setup/new_topics.py",
@@ -34,15 +33,6 @@ REMAINING = {
         "broker/tools/cli/groups/pausing.py",
         "broker/tools/cli/partitions/moves.py",
         "broker/tools/cli/topics/topics.py",
-    },
-    "records": {
-        "broker/extensions/console/messages/line_sending.py",
-        "broker/extensions/console/messages/topic_client.py",
-        "broker/extensions/console/topics/duplicates.py",
-        "broker/tools/cli/records/line_import.py",
-        "broker/tools/cli/records/produce.py",
-        "broker/tools/cli/topics/record_deletion.py",
-        "broker/tools/testing/cluster_client.py",
     },
     "groups": {
         "broker/extensions/console/groups/group_actions.py",

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
+from typing import NamedTuple
 
 from millstream.broker.config.definition import render
 from millstream.broker.extensions.console.access.access import change_quota, change_user, delete_user
@@ -21,7 +22,7 @@ from millstream.broker.extensions.console.mirror_pages import change_mirror
 from millstream.broker.extensions.console.pages import Pages
 from millstream.broker.extensions.console.rendering.html import address
 from millstream.broker.extensions.console.schemas.subject_page import change_subject, register
-from millstream.broker.extensions.console.topics.record_deletion import delete_records
+from millstream.broker.extensions.console.topics.record_deletion import delete_messages
 from millstream.broker.extensions.console.topics.topic_actions import (
     add_partitions,
     change_topic_setting,
@@ -47,13 +48,20 @@ ACCESS = {
 }
 
 
+class Done(NamedTuple):
+    """The address of the next page, and a sentence about a result that this page does not show."""
+
+    location: str
+    result: str
+
+
 async def change(
     path: Sequence[str],
     form: Mapping[str, str],
     visitor: Visitor,
     pages: Pages,
     warn: Callable[[str], None],
-) -> str:
+) -> str | Done:
     """Make the change that a POST request asks for.
 
     Returns the address of the page that shows the result. Raises HttpError."""
@@ -116,7 +124,7 @@ async def change(
 
 async def _change_topic(
     name: str, what: str, form: Mapping[str, str], visitor: Visitor, pages: Pages, warn: Callable[[str], None]
-) -> str:
+) -> str | Done:
     topic = pages.topic_image(name, visitor)
     match what:
         case "partitions":
@@ -128,14 +136,14 @@ async def _change_topic(
             _warn_of_settings(visitor, name, warn)
             return address("topics", name) + "#settings"
         case "messages":
-            partition, offset = await send_message(visitor, topic, form, pages.line_sender, warn)
+            partition, offset = await send_message(visitor, topic, form, warn)
             return address("topics", name, partition=partition, offset=offset, count=1) + "#messages"
         case "lines":
             encoders = await line_encoders(visitor, topic.name, form)
-            await pages.line_sender.send(visitor, topic, form, encoders, warn)
-            return address("topics", name) + "#messages"
+            result = await pages.line_sender.send(visitor, topic, form, encoders, warn)
+            return Done(address("topics", name) + "#messages", result)
         case "copies":
-            to, partition, offset = await copy_message(visitor, topic, form, pages.line_sender)
+            to, partition, offset = await copy_message(visitor, topic, form)
             return address("topics", to, partition=partition, offset=offset, count=1) + "#messages"
         case "duplicate":
             return address("topics", await pages.duplicates.begin(visitor, topic, form))
@@ -143,13 +151,13 @@ async def _change_topic(
             pages.duplicates.stop_filling(visitor, name)
             return address("topics", name)
         case "deletion":
-            await delete_records(visitor, topic, form)
+            result = await delete_messages(visitor, topic, form)
             warn_of_change(name, StateChange.DELETE_RECORDS, warn)
-            return address("topics", name)
+            return Done(address("topics", name), result)
         case "delete":
             await delete_topic(visitor, topic, form, pages.logs, pages.groups)
             warn_of_change(name, StateChange.DELETE, warn)
-            return "/topics"
+            return Done("/topics", f"Deleted the topic {name}.")
     raise HttpError(HTTPStatus.NOT_FOUND, "nothing can be changed here")
 
 

@@ -131,13 +131,15 @@ const showConfirmation = (form, html) => {
 // Some changes, such as new offsets of a connector, cannot be seen on the page. Warnings belong to a change that
 // succeeded, so they must not look like a refusal, which people would repeat.
 const warnings = JSON.parse(sessionStorage.getItem("warnings") ?? "[]").map((each) => note("status", "notice", each));
-if (warnings.length || sessionStorage.getItem("changed")) {
+const result = sessionStorage.getItem("result");
+if (result || warnings.length || sessionStorage.getItem("changed")) {
   // The browser scrolls to the section that the address names.
-  const shown = warnings.length && document.getElementById(location.hash.slice(1));
+  const shown = (result || warnings.length) && document.getElementById(location.hash.slice(1));
   const section = shown || document.querySelector("main");
-  section.prepend(note("status", "fine", "The change was made."), ...warnings);
+  section.prepend(note("status", "fine", result ?? "The change was made."), ...warnings);
 }
 sessionStorage.removeItem("changed");
+sessionStorage.removeItem("result");
 sessionStorage.removeItem("warnings");
 
 // A refused change is explained in its form, which keeps what one has typed.
@@ -155,6 +157,7 @@ document.addEventListener("submit", async (event) => {
     const response = await fetch(plain(form.getAttribute("action")), { method: "POST", headers, body });
     const answer = await response.json();
     if (answer.location) {
+      if (answer.result) sessionStorage.setItem("result", answer.result);
       if (answer.warnings) sessionStorage.setItem("warnings", JSON.stringify(answer.warnings));
       const target = plain(answer.location);
       if (target.pathname + target.search !== location.pathname + location.search) return location.assign(target);

@@ -46,7 +46,7 @@ from urllib.parse import unquote_to_bytes
 
 import msgspec
 
-from millstream.broker.extensions.console.actions import change
+from millstream.broker.extensions.console.actions import Done, change
 from millstream.broker.extensions.console.confirmation import Unconfirmed, require_edit
 from millstream.broker.extensions.console.gateway.gateway import Gateway
 from millstream.broker.extensions.console.gateway.visitor import Visitor
@@ -201,15 +201,16 @@ class Console:
         warnings: list[str] = []
         require_edit(form)
         try:
-            location = await change(path, form, visitor, self._pages, lambda text: warnings.append(as_sentence(text)))
+            done = await change(path, form, visitor, self._pages, lambda text: warnings.append(as_sentence(text)))
         except Unconfirmed as unconfirmed:
             section = unconfirmed.section(address(*path), parent_of(path))
             if wants_json:
                 return json_response({"confirmation": section}, headers=HEADERS)
             return _html(completed(inner_page(unconfirmed.effect.title, section, parent_of(path)), visitor.user))
+        location, result = done if isinstance(done, Done) else (done, "")
         if wants_json:
-            answer = {"location": location, **({"warnings": warnings} if warnings else {})}
-            return json_response(answer, headers=HEADERS)
+            answer = {"location": location, "result": result, "warnings": warnings}
+            return json_response({name: each for name, each in answer.items() if each}, headers=HEADERS)
         body = "".join([f"{each}\n" for each in warnings]).encode("utf-8", "replace")
         return HttpResponse(body, "text/plain", HTTPStatus.SEE_OTHER, {**HEADERS, "Location": location})
 

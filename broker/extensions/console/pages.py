@@ -60,7 +60,7 @@ from millstream.broker.extensions.console.schemas.schemas_page import schemas_pa
 from millstream.broker.extensions.console.schemas.subject_page import subject_page, subject_versions
 from millstream.broker.extensions.console.search import search, search_page
 from millstream.broker.extensions.console.topics.duplicates import Duplicates
-from millstream.broker.extensions.console.topics.record_deletion import deletion_page, plan_deletion
+from millstream.broker.extensions.console.topics.record_deletion import DeletionView, deletion_page, preview_deletion
 from millstream.broker.extensions.console.topics.topic_pages import topic_groups_page, topic_page, topics_page
 from millstream.broker.extensions.console.transactions import transaction_list, transactions_page
 from millstream.broker.metadata import TopicImage
@@ -200,8 +200,8 @@ class Pages:
                 return Found([readers], partial(topic_groups_page, name, readers))
             case [name, "deletion"]:
                 topic = self.topic_image(name, visitor)
-                plan = await plan_deletion(visitor, topic, query)
-                return Found([plan], partial(deletion_page, plan, topic))
+                deletion = await preview_deletion(visitor, topic, query)
+                return Found([DeletionView.of(deletion, name)], partial(deletion_page, deletion, topic))
         return None
 
     async def _find_group(self, visit: Visit) -> Found | None:

@@ -2,7 +2,7 @@
 
 Each stage takes a block of lines or records, as one list for each field. So a record costs no object of its own.
 
-    file ─► lines ─► Lines ─► parsing ─► NewRecords ─► client/producer
+    file ─► lines ─► Lines ─► parsing ─► NewRecords ─► exports ─► operations/imports
               │                  ├─ value_lines       a value, or a key and a value
               │                  └─ json_import       a whole record
               ├─ json_documents     values of JSON that take several lines

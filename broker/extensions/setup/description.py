@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.quotas import Entity
 from millstream.broker.config import ConfigError
 from millstream.broker.config.definition import nearest_name
 from millstream.broker.extensions.record_files.formats import InputFormat
+from millstream.broker.operations.partitioners import Partitioner
 from millstream.broker.security import Acl
 from millstream.protocol import ErrorCode
 

@@ -12,7 +12,6 @@ from itertools import product
 
 from millstream.broker.amounts import plain_duration
 from millstream.broker.client.acls import CONSUMER_OPERATIONS, PRODUCER_OPERATIONS, acls_for
-from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
 from millstream.broker.client.registry import LEVELS
 from millstream.broker.client.schema_files import SCHEMA_TYPES, schema_request
@@ -38,6 +37,7 @@ from millstream.broker.extensions.setup.description import (
 from millstream.broker.extensions.setup.likely_mistakes import check_acl, check_variables, refuse, with_checked_subjects
 from millstream.broker.extensions.setup.yaml_tree import Node, read_tree
 from millstream.broker.metadata import is_internal
+from millstream.broker.operations.partitioners import Partitioner
 from millstream.broker.security import (
     CLUSTER_NAME,
     SCRAM_MECHANISMS,

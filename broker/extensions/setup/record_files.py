@@ -12,8 +12,8 @@ from dataclasses import dataclass
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.new_records import NewRecords
-from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.client.producer import size_of
+from millstream.broker.extensions.record_files.exports import placing
 from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.extensions.record_files.line_checks import InvalidLine, LineChecks, Lines
 from millstream.broker.extensions.record_files.lines import LineLimit, read_lines
@@ -22,6 +22,8 @@ from millstream.broker.extensions.record_files.value_lines import ValueRules
 from millstream.broker.extensions.schemas.values.framing import SIDES
 from millstream.broker.extensions.setup.description import AS_WRITTEN, Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.subjects import NO_ID
+from millstream.broker.operations.imports import Placement, Wish
+from millstream.broker.operations.partitioners import Partitioner
 from millstream.broker.operations.retention import oldest_writable_ms
 from millstream.protocol.records import Record, build_batch
 
@@ -127,7 +129,7 @@ def read_records(
     counts: Counter[int] = Counter()
     digest = hashlib.sha256()
     now_ms, size_bytes = time.time_ns() // 1_000_000, 0
-    rules, partitioner = _TopicRules(settings, now_ms), file.partitioner or Partitioner.JAVA
+    rules = _TopicRules(settings, now_ms)
     warnings: list[str] = []
     wrong: list[InvalidLine] = []
 
@@ -138,7 +140,7 @@ def read_records(
         texts = dict(zip(lines.numbers, lines.texts, strict=True))
         for number, key, value, headers, partition, timestamp in zip(*records, strict=True):
             if partition is None and key is not None:
-                partition = partitioner.partition_of(key, partitions)
+                partition = Partitioner.JAVA.partition_of(key, partitions)
             elif partition is None:
                 partition = size_bytes // PARTITION_RUN_BYTES % partitions
             record = Record(0, now_ms if timestamp is None else timestamp, key, value, list(headers))
@@ -173,7 +175,8 @@ def _parsed(
     reporter = Reporter(
         lambda number, text: warn(f"{Place(file.path, number)}: {text}"), refuse, escape, _SCHEMA_ADVICE
     )
-    parse = file.format.parser(reporter, encoders, ValueRules(file.key_separator))
+    placement = Placement(partitions, Wish(file.partitioner, file.is_as_written))
+    parse = placing(file.format.parser(reporter, encoders, ValueRules(file.key_separator)), placement)
     is_json, has_schema = file.format is InputFormat.JSON, encoders.value is not None
     checks = LineChecks(
         _ESCAPE, warn, has_schema=has_schema, list_depth=encoders.list_depth, needs_objects=is_json, refuse=refuse
@@ -184,10 +187,9 @@ def _parsed(
             size_bytes += sum(map(len, lines.texts)) + len(lines.texts)
             if size_bytes > FILE_BYTES_MAX:
                 raise ClientError(f"{file.path} is larger than {FILE_BYTES_MAX >> 20} MiB: use `millstream produce`")
-            for valid, given in parsed(lines, parse):
-                if (count := count + len(given.numbers)) > RECORDS_MAX:
+            for valid, records in parsed(lines, parse):
+                if (count := count + len(records.numbers)) > RECORDS_MAX:
                     raise ClientError(f"{file.path} has more than {RECORDS_MAX:,} records: use `millstream produce`")
-                records = given if file.partitioner is None else given.placed_by_key()
                 require_partitions(records, partitions)
                 yield valid, records
     except InvalidLine as error:

@@ -11,13 +11,13 @@ from functools import partial
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import Alterations, alter_configs, describe_many_configs
 from millstream.broker.client.errors import Unreachable, check
-from millstream.broker.client.partitioners import is_filled, is_filled_and_compacted
 from millstream.broker.client.topics import add_partitions
 from millstream.broker.config.group_configs import ACCEPTED_GROUP_DEFINITIONS, DEAD_LETTER_QUEUE
 from millstream.broker.config.topic_configs import REMOVED_TOPIC_SETTINGS, TOPIC_DEFINITIONS
 from millstream.broker.extensions.setup.description import Group, Setting, SetupError, Topic, suggestion
 from millstream.broker.extensions.setup.new_topics import NewTopics, settings_of_new
 from millstream.broker.extensions.setup.plan import Change, Plan, refused_at
+from millstream.broker.operations.partitioners import is_filled, is_filled_and_compacted
 from millstream.broker.text import count_text
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ConfigSource, ConfigType, ResourceType

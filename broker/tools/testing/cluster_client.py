@@ -121,11 +121,11 @@ class ClusterClient:
 
         With `encode`, keys and values are written with the latest schemas of the subjects TOPIC-key and TOPIC-value.
 
-        `partitioner` is "java" or "librdkafka": the client whose default places the keys. Without it, Java's does, and
-        ClusterError is raised if the keys in the topic do not fit it."""
+        `partitioner` is "java" or "librdkafka": the client whose default places the keys. Without it, the keys in the
+        topic decide, or else Java's does."""
         from millstream.broker.client.new_records import NewRecord, NewRecords
-        from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
-        from millstream.broker.client.producer import Producer
+        from millstream.broker.operations.imports import Import, Wish
+        from millstream.broker.operations.partitioners import Partitioner, UnknownPartition
         from millstream.broker.tools.testing.topic_records import require_topic
 
         if partitioner not in (None, *Partitioner):
@@ -141,11 +141,10 @@ class ClusterClient:
 
         def write(client: Client) -> None:
             require_topic(client, topic, lambda: self._serving(client))
-            producer = Producer(client, topic, partitioner=Partitioner(partitioner or Partitioner.JAVA))
-            if partitioner is None and (refused := PartitionerCheck(client, topic).refused_among(block)):
-                raise ClusterError(f'{refused[1]}. Pass partitioner="librdkafka" or partitioner="java"')
-            producer.add_all(block)
-            producer.flush()
+            try:
+                Import(client, topic, Wish(Partitioner(partitioner) if partitioner else None)).write(block)
+            except UnknownPartition as error:
+                raise ClusterError(f'{error}. Pass partitioner="librdkafka" or partitioner="java"') from None
 
         self._ask(write)
 

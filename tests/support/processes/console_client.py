@@ -51,6 +51,10 @@ class ConsoleClient:
         """Make a change, and return its warnings."""
         return " ".join(json.loads(self._send(path, form, {"Accept": "application/json"})).get("warnings", []))
 
+    def result(self, path, **form):
+        """Make a change, and return the sentence about it."""
+        return json.loads(self._send(path, form, {"Accept": "application/json"}))["result"]
+
     def refusal(self, path: str, form: dict[str, object] | None = None, **headers: str) -> tuple[int, str]:
         """The status and the reason of a request that fails."""
         try:

@@ -95,12 +95,13 @@ class DuplicateProgress:
     """The progress of copying the messages of the topic `source` to a new topic, its duplicate.
 
     `done` and `total` count offsets of `source`, and `messages` counts the messages that were written. `error` says why
-    the duplicate is incomplete."""
+    the duplicate is incomplete. The messages of `open_transactions` were left out."""
 
     source: str
     done: int = 0
     total: int = 0
     messages: int = 0
+    open_transactions: int = 0
     is_running: bool = True
     error: str = ""
 

@@ -11,7 +11,6 @@ from millstream.broker.config.describe import DescribedConfig, describe_topic, w
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.console.gateway.permissions import (
     ALTER_CLUSTER_SETTINGS,
-    DELETE_RECORDS,
     DESCRIBE_GROUP_SETTINGS,
     DESCRIBE_TOPIC_SETTINGS,
     Permissions,
@@ -105,13 +104,6 @@ class ClusterView:
     def topic_settings(self, name: str) -> TopicSettings | None:
         """The settings of a topic. None if the user may not see them."""
         return self._settings(name) if self._permissions.may(DESCRIBE_TOPIC_SETTINGS, name) else None
-
-    def can_delete_records(self, topic: str) -> bool:
-        """False if the topic is only compacted. Raises HttpError if the user may not delete records."""
-        self._permissions.require(DELETE_RECORDS, topic)
-        policy = self._settings(topic).value("cleanup.policy")
-        assert isinstance(policy, tuple)
-        return "delete" in policy or "compact" not in policy
 
     def batch_bytes_max(self, topic: str) -> int:
         """The topic's max.message.bytes. Raises HttpError if the user may not write to the topic."""

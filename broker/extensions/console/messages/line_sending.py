@@ -6,25 +6,24 @@ import asyncio
 import marshal
 import shlex
 import zlib
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
-from functools import partial
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from http import HTTPStatus
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.new_records import NewRecord, NewRecords
-from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
-from millstream.broker.client.producer import FIRST_SEND_BYTES, Producer
+from millstream.broker.client.producer import FIRST_SEND_BYTES, RecordsRefused
 from millstream.broker.exact_json import read_exactly
 from millstream.broker.extensions.console.gateway.visitor import Visitor
-from millstream.broker.extensions.console.messages.import_partitions import placed
 from millstream.broker.extensions.console.messages.message_section import partitioner_field
+from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.extensions.console.parameters import chosen_partitioner, is_checked
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import action, labelled, select, text_field
+from millstream.broker.extensions.record_files.exports import origin_of
 from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.extensions.record_files.json_import import is_exported
 from millstream.broker.extensions.record_files.line_checks import InvalidLine, LineChecks, Lines
@@ -35,13 +34,14 @@ from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
 from millstream.broker.extensions.schemas.values.framing import SIDES, Framed, SchemaUse, framed
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
+from millstream.broker.operations.imports import Import, Origin, Wish
+from millstream.broker.operations.partitioners import Partitioner, UnknownPartition
 from millstream.broker.operations.retention import RetentionCheck
-from millstream.broker.security import DESCRIBE_TOPIC, WRITE_TOPIC
-from millstream.broker.text import marked_encoding
+from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
+from millstream.broker.text import count_text, marked_encoding
 from millstream.protocol.errors import KafkaError
 
-CLIENT_TIMEOUT_S = 10.0
-# How many requests may send lines or read keys at once. Each one occupies a thread until the brokers have answered.
+# How many requests may send lines at once. Each one occupies a thread until the brokers have answered.
 SENDERS_MAX = 2
 # The size limit of a file with lines. Form encoding can make the file four times as large, and the result must fit the
 # admin port's limit for a request body (`MESSAGE_BYTES_MAX`).
@@ -55,6 +55,7 @@ FORMATS = {
 AUTO = "auto"
 _FOR_VALUES = ", without the format if each line is only a value."
 _ESCAPE = 'choose "As written"'
+_CHOOSE = f'Choose the "Partitioner for keys" (partitioner={" or ".join(Partitioner)})'
 _SCHEMA_ADVICE = {side: f'choose a schema in "{side.capitalize()} written as" ({side}_format)' for side in SIDES}
 
 Warn = Callable[[str], None]
@@ -87,34 +88,20 @@ Records = _Packed[NewRecords]
 class _Source(NamedTuple):
     """The topic of a download. `decoded` has one key or value of each schema, with the JSON that it stood for."""
 
-    topic: str
-    partition_count: int | None
+    origin: Origin | None
     decoded: dict[SchemaUse, tuple[Framed, object]]
 
 
 class LineSender:
-    """Sends lines as messages, and chooses the partition of a single message."""
+    """Sends lines as messages."""
 
     def __init__(self) -> None:
         self._senders = asyncio.Semaphore(SENDERS_MAX)
 
-    async def partition_for(
-        self, visitor: Visitor, topic: TopicImage, key: bytes | None, value: bytes | None, chosen: Partitioner | None
-    ) -> int:
-        """Raises HttpError if no partitioner is `chosen`, and the topic's keys speak against Java's."""
-        if key is None or len(topic.partitions) == 1:
-            return 0
-        if chosen is None:
-            message = NewRecords([1], [key], [value], [()], [None], [None])
-            async with self._senders:
-                with closing(visitor.blocking_client(CLIENT_TIMEOUT_S)) as client:
-                    await on_own_thread(lambda: _check_partitioner(client, topic.name, [message]))
-        return (chosen or Partitioner.JAVA).partition_of(key, len(topic.partitions))
-
     async def send(
         self, visitor: Visitor, topic: TopicImage, form: Mapping[str, str], encoders: Encoders, warn: Warn
-    ) -> None:
-        """Send each line of a form as a message.
+    ) -> str:
+        """Send each line of a form as a message, and return a sentence that says so.
 
         The fields are `lines`, `file_name`, `as_written`, `format`, `key_separator` and `partitioner`.
 
@@ -138,18 +125,37 @@ class LineSender:
             if source is not None:
                 known = await visitor.schemas.load(topic.name, source.decoded)
                 await on_own_thread(lambda: _check_schemas(source, known))
-                place = partial(
-                    placed,
-                    partition_count=len(topic.partitions),
-                    warn=warn,
-                    may_move=not form.get("format") and not _has_same_partitions(visitor, source.topic, topic),
-                    source_count=source.partition_count,
-                    chosen=chosen,
-                )
-                records = await on_own_thread(lambda: _placed(records, place))
-            with closing(visitor.blocking_client(CLIENT_TIMEOUT_S)) as client:
-                await on_own_thread(lambda: _check_target(client, topic.name, records, chosen))
-                await on_own_thread(lambda: _send(client, topic.name, records, chosen or Partitioner.JAVA))
+            origin = source.origin if source else None
+            unreadable = _unreadable(visitor, topic.name, origin.topic if origin else topic.name)
+            wish = Wish(chosen, is_checked(form, "as_written"), warn, unreadable)
+            count = await run_operation(visitor, lambda client: _send(client, topic.name, records, wish, origin))
+        return f"Sent {count_text(count, 'message')} to {topic.name}."
+
+
+async def send_one(visitor: Visitor, topic: TopicImage, record: NewRecord, form: Mapping[str, str]) -> tuple[int, int]:
+    """Returns the partition and the offset of the new message. Raises HttpError."""
+    if (record.partition or 0) >= len(topic.partitions):
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"topic {topic.name} has no partition {record.partition}")
+    chosen = chosen_partitioner(form) if record.partition is None else None
+    wish = Wish(chosen, unreadable=_unreadable(visitor, topic.name))
+
+    def write(client: Client) -> tuple[int, int]:
+        # A copied record may only have fitted because its original producer compressed it.
+        producer = Import(client, topic.name, wish, compresses_too_large=True)
+        try:
+            producer.write(NewRecords.of([record]))
+        except UnknownPartition as error:
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent: {error}. {_CHOOSE}") from None
+        except RecordsRefused as error:
+            reason = f"{topic.name} refused the message: {error.reasons[record.number]}"
+            raise HttpError(HTTPStatus.BAD_REQUEST, reason) from None
+        return min(producer.last_offsets.items())
+
+    return await run_operation(visitor, write)
+
+
+def _unreadable(visitor: Visitor, *topics: str) -> list[str]:
+    return [each for each in topics if not visitor.may(READ_TOPIC, each)]
 
 
 def _records(
@@ -162,11 +168,12 @@ def _records(
     # The first line decides, so that a download with a cut or damaged line is refused.
     is_download = bool(lines) and is_exported(next(iter(lines)).texts[0])
     if is_download and not (form.get("format") or separator or is_as_written):
-        kind, partitions = InputFormat.JSON, PARTITIONS_MAX
+        kind = InputFormat.JSON
         warn("the lines are a download, so the messages have its keys, headers and times")
     is_meant = is_as_written or (is_download and form.get("format") == InputFormat.VALUE)
     is_download = is_download and kind is InputFormat.JSON
     if is_download:
+        partitions = partitions if is_as_written else PARTITIONS_MAX
         chosen = zip(SIDES, encoders, strict=True)
         encoders = Encoders(*[None if form.get(f"{side}_format") == AUTO else each for side, each in chosen])
     reporter = Reporter(lambda _, text: warn(text), escape=None if is_meant else _ESCAPE, schema_advice=_SCHEMA_ADVICE)
@@ -185,9 +192,7 @@ def _source_of(blocks: Iterable[Lines], records: Records, encoders: Encoders) ->
             named = None if encoder else framed(data, headers, side)
             if named and named.schema not in decoded and f"{side}_original" in (fields := fields_of(lines[number])):
                 decoded[named.schema] = named, fields.get(side)
-    first = fields_of(lines[min(lines)])
-    count = first.get("partition_count")
-    return _Source(str(first["topic"]), count if type(count) is int and count > 0 else None, decoded)
+    return _Source(origin_of(lines[min(lines)]), decoded)
 
 
 def _check_schemas(source: _Source, known: Schemas) -> None:
@@ -200,18 +205,8 @@ def _check_schemas(source: _Source, known: Schemas) -> None:
                 raise HttpError(HTTPStatus.BAD_REQUEST, f"{reason}: {_SCHEMA_ADVICE[use.side]}")
 
 
-def _has_same_partitions(visitor: Visitor, name: str, target: TopicImage) -> bool:
-    """A download with the target's own name proves nothing, because it often comes from another cluster."""
-    source = visitor.view.topic(name) if name != target.name and visitor.may(DESCRIBE_TOPIC, name) else None
-    return source is not None and len(source.partitions) == len(target.partitions)
-
-
 def _rows(records: Records) -> Iterator[NewRecord]:
     return (row for block in records for row in block.rows())
-
-
-def _placed(records: Records, place: Callable[[Sequence[NewRecord]], Sequence[NewRecord]]) -> Records:
-    return _Packed(NewRecords, [NewRecords.of(place(list(_rows(records))))])
 
 
 def _lines(text: bytes, form: Mapping[str, str], encoders: Encoders, warn: Warn) -> _Packed[Lines]:
@@ -253,44 +248,31 @@ def _naming_the_line() -> Iterator[None]:
         raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {error.number}: {error}") from None
 
 
-def _check_target(client: Client, topic: str, records: Records, chosen: Partitioner | None) -> None:
-    """Raises HttpError if retention would delete a record at once, or if a key could go to a wrong partition."""
+def _send(client: Client, topic: str, records: Records, wish: Wish, origin: Origin | None) -> int:
+    """Returns how many messages were written. Nothing is sent if one is too old, or if its partition is unknown."""
     retention = RetentionCheck(client, topic)
     with _naming_the_line():
         for block in records:
             if refused := retention.refused_among(block.numbers, block.timestamps):
                 raise InvalidLine(*refused)
-    if chosen is None:
-        _check_partitioner(client, topic, records)
-
-
-def _check_partitioner(client: Client, topic: str, records: Iterable[NewRecords]) -> None:
+    producer = Import(client, topic, wish, send_bytes_max=FIRST_SEND_BYTES)
+    producer.placement.origin = origin
     try:
-        refused = next(filter(None, map(PartitionerCheck(client, topic).refused_among, records)), None)
-    except (HttpError, ClientError, KafkaError):  # for example, the user may only write
-        return
-    if refused:
-        advice = f'Choose the "Partitioner for keys" (partitioner={" or ".join(Partitioner)})'
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent: {refused[1]}. {advice}")
-
-
-def _send(client: Client, topic: str, records: Records, partitioner: Partitioner) -> None:
-    written_count, refused = 0, {}
+        records = _Packed(NewRecords, map(producer.placement.place, records))
+    except UnknownPartition as error:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {error.number}: {error}. {_CHOOSE}") from None
     try:
-        producer = Producer(client, topic, partitioner=partitioner, send_bytes_max=FIRST_SEND_BYTES)
-        try:
-            for block in records:
-                producer.add_all(block)
-            refused = producer.drain()
-        finally:
-            written_count = producer.written_count
+        for block in records:
+            producer.add_all(block)
+        producer.flush()
+    except RecordsRefused as error:
+        line, reason = next(iter(error.reasons.items()))
+        count = f"{len(error.reasons):,} of {len(records):,} messages were refused, and all others were sent"
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"{count}. Line {line}: {reason}") from None
     except (ClientError, KafkaError) as error:
-        reason = f"only {written_count:,} of {len(records):,} messages were certainly sent: {error}"
+        reason = f"only {producer.written_count:,} of {len(records):,} messages were certainly sent: {error}"
         raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason) from None
-    if refused:
-        line, reason = next(iter(refused.items()))
-        count = f"{len(refused):,} of {len(records):,} messages were refused, and all others were sent"
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"{count}. Line {line}: {reason}")
+    return producer.written_count
 
 
 def _command(topic: str) -> str:

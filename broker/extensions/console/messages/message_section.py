@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
-from millstream.broker.client.partitioners import Partitioner
 from millstream.broker.extensions.console.cluster.cluster_views import TopicDetails
 from millstream.broker.extensions.console.messages.condition import Place
 from millstream.broker.extensions.console.messages.contents import CHOICES, Content, Format
@@ -25,6 +24,7 @@ from millstream.broker.extensions.console.rendering.layout import (
 )
 from millstream.broker.extensions.console.rendering.times import time_element, time_field, time_text
 from millstream.broker.number_types import NumberType
+from millstream.broker.operations.partitioners import Partitioner
 from millstream.broker.text import count_text
 
 COLUMNS = ("Time", "Partition:offset", "Key")
@@ -194,7 +194,7 @@ def _copying(topic: str, message: Message) -> Html:
 
 def partitioner_field() -> Html:
     choices = [
-        ("", "Java's, if the topic's keys fit it"),
+        ("", "As the topic's keys show, or Java's"),
         (Partitioner.JAVA, "Java (murmur2)"),
         (Partitioner.LIBRDKAFKA, "librdkafka (CRC32)"),
     ]

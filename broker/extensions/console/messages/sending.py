@@ -1,4 +1,4 @@
-"""Sends messages from the console: the form for a new or edited message, and the Produce request.
+"""Sends messages from the console: the form for a new or edited message.
 
 The form has a format for the key and one for the value. The format decides which bytes the typed text becomes:
 
@@ -17,22 +17,22 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from urllib.parse import quote
 from uuid import UUID
 
+from millstream.broker.client.new_records import NewRecord
 from millstream.broker.exact_json import read_exactly
 from millstream.broker.extensions.console.gateway.visitor import REGISTRY_TIMEOUT_S, Visitor
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_content, read_side
-from millstream.broker.extensions.console.messages.line_sending import AUTO, LineSender, Warn, lines_form
+from millstream.broker.extensions.console.messages.line_sending import AUTO, Warn, lines_form, send_one
 from millstream.broker.extensions.console.messages.message_section import partitioner_field
 from millstream.broker.extensions.console.messages.messages import CHARACTERS_MAX, read_record
-from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.own_thread import CHECKERS
-from millstream.broker.extensions.console.parameters import chosen_partitioner, headers_of, is_checked, whole_number
+from millstream.broker.extensions.console.parameters import headers_of, is_checked, whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import form, labelled, page, partition_field, select
 from millstream.broker.extensions.record_files.parsing import Encoders
@@ -256,9 +256,7 @@ def sending_page(view: NewMessage) -> Html:
     )
 
 
-async def send_message(
-    visitor: Visitor, topic: TopicImage, form: Form, sender: LineSender, warn: Warn
-) -> tuple[int, int]:
+async def send_message(visitor: Visitor, topic: TopicImage, form: Form, warn: Warn) -> tuple[int, int]:
     """Returns the partition and offset of the new message."""
     if is_checked(form, "is_null") and form.get("value"):
         reason = 'nothing was sent, because there is a value and "No value (null)" is chosen. Remove one of them'
@@ -276,12 +274,11 @@ async def send_message(
         value, value_header = await _content(visitor, topic.name, form, "value", warn, engine)
         if value_header is not None:
             headers = with_schema_header(headers, "value", value_header)
-    if (partition := whole_number(form, "partition")) is None:
-        partition = await sender.partition_for(visitor, topic, key, value, chosen_partitioner(form))
-    return partition, await _produce(visitor, topic, partition, key, value, headers)
+    record = NewRecord(1, key, value, headers, whole_number(form, "partition"), visitor.view.now_ms())
+    return await send_one(visitor, topic, record, form)
 
 
-async def copy_message(visitor: Visitor, topic: TopicImage, form: Form, sender: LineSender) -> tuple[str, int, int]:
+async def copy_message(visitor: Visitor, topic: TopicImage, form: Form) -> tuple[str, int, int]:
     """Send a message again, to the topic `to`. Returns the topic, partition and offset of the copy."""
     name = form.get("to") or topic.name
     to = visitor.view.topic(name, WRITE_TOPIC)
@@ -289,8 +286,8 @@ async def copy_message(visitor: Visitor, topic: TopicImage, form: Form, sender: 
         raise HttpError(HTTPStatus.BAD_REQUEST, f"there is no topic {name}")
     partition, offset = whole_number(form, "partition") or 0, whole_number(form, "offset") or 0
     record = await _existing(visitor, topic, partition, offset)
-    partition = await sender.partition_for(visitor, to, record.key, record.value, chosen_partitioner(form))
-    return name, partition, await _produce(visitor, to, partition, record.key, record.value, record.headers)
+    copy = NewRecord(1, record.key, record.value, record.headers, None, visitor.view.now_ms())
+    return name, *await send_one(visitor, to, copy, form)
 
 
 async def _existing(visitor: Visitor, topic: TopicImage, partition: int, offset: int) -> Record:
@@ -300,28 +297,6 @@ async def _existing(visitor: Visitor, topic: TopicImage, partition: int, offset:
     if record is None:
         raise HttpError(HTTPStatus.BAD_REQUEST, f"partition {partition} has no message at offset {offset} any more")
     return record
-
-
-async def _produce(
-    visitor: Visitor,
-    topic: TopicImage,
-    partition: int,
-    key: bytes | None,
-    value: bytes | None,
-    headers: Sequence[Header],
-) -> int:
-    """Write one record, and return its offset."""
-    if partition >= len(topic.partitions):
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"topic {topic.name} has no partition {partition}")
-    record = Record(0, visitor.view.now_ms(), key, value, list(headers))
-    client = TopicClient(topic, visitor.connect)
-    try:
-        offset = await client.produce_record(partition, record)
-    finally:
-        client.close()
-    if offset is None:
-        raise HttpError(HTTPStatus.BAD_REQUEST, " ".join(client.notes).rstrip("."))
-    return offset
 
 
 async def _content(

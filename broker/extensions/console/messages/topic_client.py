@@ -1,13 +1,11 @@
-"""Reads and writes a topic at the leaders of its partitions, as other clients do."""
+"""Reads a topic at the leaders of its partitions, as other clients do."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import TypeVar
 
-from millstream.broker.client.producer import STRONGER_COMPRESSION
-from millstream.broker.client.requests import delete_records_request, list_offsets_request, produce_request
-from millstream.broker.event_loop.background import in_worker
+from millstream.broker.client.requests import list_offsets_request
 from millstream.broker.extensions.console.gateway.quotas import QuotaUsedUp
 from millstream.broker.extensions.console.messages.found_records import Fetched
 from millstream.broker.extensions.console.rendering.layout import as_sentence
@@ -26,15 +24,9 @@ from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, Fet
 from millstream.protocol.messages.list_offsets import (
     ListOffsetsResponse,
 )
-from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
-from millstream.protocol.messages.topics import DeleteRecordsResponse
-from millstream.protocol.records import Compression, Record, build_batch
 
-DELETE_RECORDS_VERSION = 2
 # The last version that identifies topics by name.
 FETCH_VERSION = 12
-# The last version that identifies topics by name.
-PRODUCE_VERSION = 12
 FETCH_BYTES = 256 * 1024
 TIMEOUT_MS = 5_000
 
@@ -49,7 +41,6 @@ class TopicClient:
         self._connect = connect
         self._peers: dict[int, PeerConnection] = {}
         self._lost: set[int] = set()
-        self._was_too_large = False
         self.notes: list[str] = []
 
     def close(self) -> None:
@@ -118,47 +109,6 @@ class TopicClient:
                 aborted = found.aborted_transactions or ()
                 return Fetched(found.records or b"", aborted if isolation is IsolationLevel.READ_COMMITTED else None)
         return None
-
-    async def produce(self, partition: int, batch: bytes) -> int | None:
-        """Produce `batch` with acks=all, and return its base offset. On failure, returns None and adds to `notes`."""
-        request = produce_request({(self.topic.name, partition): batch}, acks=ACKS_ALL, timeout_ms=TIMEOUT_MS)
-        leader = self.topic.partitions[partition].leader
-        response = await self._send(leader, request, ProduceResponse, PRODUCE_VERSION, [partition])
-        if response is None:
-            return None
-        written = response.responses[0].partition_responses[0]
-        if written.error_code:
-            self._was_too_large = written.error_code == ErrorCode.MESSAGE_TOO_LARGE
-            reason = written.error_message or ErrorCode(written.error_code).name
-            self.note(f"Partition {partition} refused the message: {reason}.")
-            return None
-        return written.base_offset
-
-    async def produce_record(self, partition: int, record: Record) -> int | None:
-        """Like `produce`, for one record. If the topic refuses it as too large, it is sent again with compression.
-
-        A copied record may only have fitted because its original producer compressed it."""
-        compression, notes_count = Compression.NONE, len(self.notes)
-        while True:
-            offset = await self.produce(partition, await in_worker(build_batch, [record], compression=compression))
-            if offset is not None or not self._was_too_large or compression not in STRONGER_COMPRESSION:
-                return offset
-            compression, self._was_too_large = STRONGER_COMPRESSION[compression], False
-            del self.notes[notes_count:]
-
-    async def delete_records(self, offsets: Mapping[int, int]) -> None:
-        """Delete the records before these offsets, by partition."""
-        by_leader: dict[int, list[int]] = {}
-        for partition in offsets:
-            by_leader.setdefault(self.topic.partitions[partition].leader, []).append(partition)
-        for leader, led in by_leader.items():
-            wanted = {(self.topic.name, index): offsets[index] for index in led}
-            request = delete_records_request(wanted, timeout_ms=TIMEOUT_MS)
-            response = await self._send(leader, request, DeleteRecordsResponse, DELETE_RECORDS_VERSION, led)
-            for each in [] if response is None else response.topics[0].partitions:
-                if each.error_code:
-                    reason = ErrorCode(each.error_code).name.lower().replace("_", " ")
-                    self.note(f"Partition {each.partition_index} has kept its messages: {reason}.")
 
     async def _send(
         self, leader: int, request: Request, response_type: type[R], version: int, partitions: Sequence[int]

@@ -16,29 +16,30 @@ from http import HTTPStatus
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.new_records import NewRecord, NewRecords
-from millstream.broker.client.producer import Producer
 from millstream.broker.client.resumable_producer import next_batch
 from millstream.broker.event_loop.task_failures import note_failure
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.console.cluster.cluster_views import DuplicateProgress
 from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_TOPIC_SETTINGS
 from millstream.broker.extensions.console.gateway.quotas import Usage
-from millstream.broker.extensions.console.gateway.visitor import Visitor, check
+from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.found_records import Fetched, Part, Selection, find_records
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.messages.topic_reader import TopicReader
+from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.extensions.console.parameters import is_checked
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import REFRESH_S, action, button, labelled, topic_name_field
-from millstream.broker.extensions.console.topics.topic_actions import TIMEOUT_MS
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
+from millstream.broker.operations.copying import Outcomes, create_copy
+from millstream.broker.operations.imports import Import, Wish
 from millstream.broker.partition import IsolationLevel
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
+from millstream.broker.text import count_text
 from millstream.protocol import KafkaError
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
-from millstream.protocol.messages.topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, Compression, Record, read_batch_header
 
 logger = logging.getLogger(__name__)
@@ -54,8 +55,6 @@ BATCH_BYTES = 512 * 1024
 WRITE_TIMEOUT_S = 30.0
 # After each step, copying pauses for as long as the step took, up to this time. The step may have waited for a quota.
 STEP_PAUSE_S_MAX = 1.0
-# Settings that the duplicate does not get, because their values name partitions and nodes of the original topic.
-OMITTED_SETTINGS = ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas")
 
 
 class _Stopped(Exception):
@@ -98,8 +97,6 @@ class Duplicates:
     async def _begin(self, visitor: Visitor, source: TopicImage, form: Mapping[str, str]) -> str:
         name, with_messages = form.get("to", "").strip(), is_checked(form, "messages")
         visitor.require(DESCRIBE_TOPIC_SETTINGS, source.name)
-        settings = visitor.view.topic_settings(source.name)
-        assert settings is not None
         if with_messages:
             visitor.require(READ_TOPIC, source.name)
             visitor.require(WRITE_TOPIC, name)
@@ -107,18 +104,8 @@ class Duplicates:
                 reason = f"this node copies {RUNNING_MAX} topics already. Wait until one of them is complete"
                 raise HttpError(HTTPStatus.CONFLICT, reason)
         first = source.partitions[0]
-        wanted = CreatableTopic(
-            name=name,
-            num_partitions=len(source.partitions),
-            replication_factor=len(first.replicas) - len(first.removing_replicas),
-            configs=[
-                CreatableTopicConfig(name=key, value=value)
-                for key, value in settings.own.items()
-                if key not in OMITTED_SETTINGS
-            ],
-        )
-        response = await visitor.call(CreateTopicsRequest(topics=[wanted], timeout_ms=TIMEOUT_MS))
-        check(response.topics[0])
+        shape = len(source.partitions), len(first.replicas) - len(first.removing_replicas)
+        created = await run_operation(visitor, lambda client: create_copy(client, source.name, name, *shape))
         # A topic with this name may have been deleted while messages were being copied to it. Stop that work.
         if name in self._duplicates:
             self._duplicates.pop(name).stop()
@@ -127,7 +114,6 @@ class Duplicates:
                 del self._duplicates[
                     next(key for key, duplicate in self._duplicates.items() if not duplicate.progress.is_running)
                 ]
-            created = response.topics[0].topic_id
             self._duplicates[name] = _Duplicate(visitor, source, name, created)
         return name
 
@@ -141,8 +127,9 @@ class _Duplicate:
         self.target_id = target_id
         self._target = target
         self._writer = visitor.blocking_client(WRITE_TIMEOUT_S)
-        self._producers: dict[Compression, Producer] = {}
-        self._reader = TopicReader(visitor, source, IsolationLevel.READ_COMMITTED)
+        self._producers: dict[Compression, Import] = {}
+        self._open_producers: set[int] = set()
+        self._reader = TopicReader(visitor, source, IsolationLevel.READ_UNCOMMITTED)
         loop = asyncio.get_running_loop()
         self._clock = loop.time
         self._ended_s = 0.0
@@ -182,9 +169,13 @@ class _Duplicate:
             self._reader.close()
 
     async def _fill_partition(self, partition: int, offset: int, end: int) -> None:
+        outcomes = None
         while offset < end:
             began_s = self._clock()
             _, fetched = await self._reader.fetch(partition, offset, end)
+            if fetched.aborted is None or outcomes is not None:
+                outcomes = outcomes or await self._outcomes(partition, offset, end)
+                fetched = Fetched(fetched.data, outcomes.uncommitted(offset))
             bytes_max = min(BATCH_BYTES, self._visitor.view.batch_bytes_max(self._target))
             part, batches, compression = await asyncio.to_thread(_read, fetched, partition, offset, end, bytes_max)
             if part.notes:
@@ -198,10 +189,19 @@ class _Duplicate:
             offset = part.next_offset
             await asyncio.sleep(min(self._clock() - began_s, STEP_PAUSE_S_MAX))
 
+    async def _outcomes(self, partition: int, offset: int, end: int) -> Outcomes:
+        outcomes = Outcomes(offset, end)
+        while outcomes.next_offset < end:
+            outcomes.next_offset, fetched = await self._reader.fetch(partition, outcomes.next_offset, end)
+            await asyncio.to_thread(outcomes.scan, fetched.data)
+        self._open_producers |= outcomes.open.keys()
+        self.progress.open_transactions = len(self._open_producers)
+        return outcomes
+
     def _write(self, partition: int, records: list[Record], compression: Compression) -> None:
         """Produce the records to the duplicate, on a worker thread. Raises _Stopped if one is refused."""
         if compression not in self._producers:
-            self._producers[compression] = Producer(self._writer, self._target, compression=compression)
+            self._producers[compression] = Import(self._writer, self._target, Wish(), compression=compression)
         producer = self._producers[compression]
         rows = (
             NewRecord(each.offset, each.key, each.value, each.headers, partition, each.timestamp) for each in records
@@ -220,7 +220,7 @@ class _Duplicate:
             return None
         partitions = range(len(client.topic.partitions))
         starts = await client.offsets(partitions, EARLIEST)
-        ends = await client.offsets(partitions, LATEST, IsolationLevel.READ_COMMITTED)
+        ends = await client.offsets(partitions, LATEST)
         return (starts, ends) if len(starts) == len(ends) == len(partitions) else None
 
 
@@ -282,6 +282,10 @@ def progress_section(topic: str, progress: DuplicateProgress, *, can_change: boo
         content = element(
             "p", text, f"{progress.error.rstrip('.')}. Delete this topic, and copy it again.", class_="problem"
         )
+    elif progress.open_transactions:
+        text = join(f"{progress.messages:,} committed messages of ", source, " are copied. ")
+        left_out = f"Those of {count_text(progress.open_transactions, 'open transaction')} are left out."
+        content = element("p", text, left_out, class_="notice")
     else:
         content = element("p", f"All {progress.messages:,} messages of ", source, " are copied.", class_="fine")
     return element("div", content, id="copying", data_refresh=REFRESH_S if progress.is_running else None)

@@ -7,9 +7,10 @@ from contextlib import contextmanager, suppress
 
 from millstream.broker.client.errors import ClientError, Unreachable
 from millstream.broker.client.new_records import NewRecords
-from millstream.broker.client.producer import MissingPartition, Producer, RecordsRefused
+from millstream.broker.client.producer import MissingPartition, RecordsRefused
 from millstream.broker.extensions.record_files.line_checks import InvalidLine, Lines
 from millstream.broker.extensions.record_files.lines import UnreadableLine
+from millstream.broker.operations.imports import Import
 from millstream.broker.tools.cli.output import counted, say
 from millstream.broker.tools.cli.records.interrupts import Interrupts, ended_like_ctrl_c
 
@@ -21,7 +22,7 @@ GRACE_S = 2
 class LineImport:
     """Sends the records of lines to a producer."""
 
-    def __init__(self, producer: Producer) -> None:
+    def __init__(self, producer: Import) -> None:
         self._producer = producer
         self._interrupts = Interrupts()
         # The last line that the producer has got, or that needs no record.

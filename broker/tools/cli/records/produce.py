@@ -16,13 +16,14 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
-from millstream.broker.client.producer import Producer
+from millstream.broker.extensions.record_files.exports import placing
 from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.extensions.record_files.line_checks import LineChecks
 from millstream.broker.extensions.record_files.lines import LineLimit
 from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS, Encoders, Parser, Reporter, each_line, parsed
 from millstream.broker.extensions.record_files.value_lines import ValueRules
+from millstream.broker.operations.imports import Import, Wish
+from millstream.broker.operations.partitioners import Partitioner
 from millstream.broker.operations.retention import RetentionCheck
 from millstream.broker.platform.heap import keep_freed_memory
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
@@ -42,8 +43,6 @@ from millstream.broker.tools.cli.records.produce_input import (
     ConsoleReader,
     Source,
     with_headers,
-    with_partitioner,
-    with_same_partitions,
     within_retention,
 )
 from millstream.protocol import ErrorCode, KafkaError
@@ -52,6 +51,7 @@ from millstream.protocol.messages.produce import ACKS_ALL
 from millstream.protocol.records import Compression
 
 AS_WRITTEN = "add --as-written"
+CHOOSE_PARTITION = "Add --partition NUMBER, --partitioner java, or --partitioner librdkafka"
 MESSAGE_BYTES_DEFAULT = 1024 * 1024
 # An input line may be this many times longer than max.message.bytes, because a JSON escape takes six bytes.
 LINE_FACTOR = 6
@@ -169,7 +169,10 @@ def produce(
     ] = 0,
     as_written: Annotated[
         bool,
-        typer.Option("--as-written", help="Write each line, even if it is blank or looks like a mistake."),
+        typer.Option(
+            "--as-written",
+            help="Write each line, even if it is blank or looks like a mistake, and keep the partitions of an export.",
+        ),
     ] = False,
     accept_loss: Annotated[
         bool, typer.Option("--accept-loss", help="Also write records that are so old that retention deletes them.")
@@ -182,11 +185,11 @@ def produce(
 ) -> None:
     """Produce one record for each line of standard input or of a file.
 
-    Records are sent as soon as their lines are read. A key goes to the same partition as with Kafka's Java client.
-    If the keys in the topic show that this is the wrong partition, the command asks for --partitioner or --partition.
+    Records are sent as soon as their lines are read. A key goes to the same partition as with Kafka's Java client, or
+    as with librdkafka if the keys in the topic show that it writes them.
 
-    With --format json, records keep their key, value, headers and timestamp. They also keep their partition, unless it
-    is missing in the line, or --partition or --partitioner chooses it.
+    With --format json, records keep their key, value, headers and timestamp. They also keep their partition, unless
+    they are exported from a topic with another number of partitions, or --partition or --partitioner chooses it.
 
     With --schema-registry, values are JSON, and are written with their schema in Avro, JSON or Protobuf.
 
@@ -223,18 +226,16 @@ def produce(
     started_s = time.monotonic()
     with needing(client, "WRITE", topic, ["--producer", "--topic", topic]):
         _require_topic(client, topic)
-        producer = Producer(
+        producer = Import(
             client,
             topic,
+            Wish(partitioner or (Partitioner.JAVA if current_tool() else None), as_written, warn),
             acks=ACKS_ALL if acks is Acks.ALL else int(acks.value),
             compression=Compression[compression.name],
             partition=partition,
-            partitioner=partitioner or Partitioner.JAVA,
         )
-        if partition is None and not current_tool():
-            parse = with_partitioner(parse, partitioner, PartitionerCheck(client, topic), tombstones=tombstones)
-            if format is InputFormat.JSON and partitioner is None and not as_written:
-                parse = with_same_partitions(parse, client, topic)
+        if partition is None:
+            parse = placing(parse, producer.placement, CHOOSE_PARTITION)
         retention = RetentionCheck(client, topic) if format is InputFormat.JSON and not accept_loss else None
         source = Source(file, value_file or [], checks, partial(_line_limit, client, topic, compression), skip_lines)
         _import(
@@ -252,7 +253,7 @@ def produce(
 
 
 def _import(
-    source: Source, parse: Parser, producer: Producer, retention: RetentionCheck | None, *, has_trial: bool
+    source: Source, parse: Parser, producer: Import, retention: RetentionCheck | None, *, has_trial: bool
 ) -> None:
     keep_freed_memory()
     writer = LineImport(producer)

@@ -2,23 +2,18 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
 
 import typer
 
-from millstream.broker.client.client import Client
 from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
-from millstream.broker.client.partitioners import Partitioner, PartitionerCheck
 from millstream.broker.extensions.record_files.line_checks import InvalidLine, LineChecks, Lines
 from millstream.broker.extensions.record_files.lines import LINE_BYTES_MAX, LineLimit, UnreadableLine, read_lines
 from millstream.broker.extensions.record_files.parsing import Parser
 from millstream.broker.operations.retention import RetentionCheck
-from millstream.broker.tools.cli.output import counted
 from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.protocol.records import Header
 
@@ -122,57 +117,6 @@ class ConsoleReader:
 
     def _or_null(self, data: bytes | None) -> bytes | None:
         return None if data == self._null else data
-
-
-def with_partitioner(parse: Parser, chosen: Partitioner | None, check: PartitionerCheck, *, tombstones: bool) -> Parser:
-    """A `chosen` partitioner overrules the partitions of lines with a key. Without one, `check` can refuse a key."""
-
-    def parse_block(lines: Lines) -> NewRecords:
-        records = parse(lines)
-        if chosen is not None:
-            return records.placed_by_key()
-        if refused := check.refused_among(records, as_tombstones=tombstones):
-            advice = "Add --partitioner librdkafka, --partitioner java, or --partition NUMBER"
-            raise InvalidLine(refused[0], f"{refused[1]}. {advice}")
-        return records
-
-    return parse_block
-
-
-def with_same_partitions(parse: Parser, client: Client, topic: str) -> Parser:
-    """Refuse exported keys if their topic is known to have another number of partitions than `topic`."""
-    from millstream.broker.extensions.record_files.json_import import is_exported
-
-    is_checked = False
-
-    def parse_block(lines: Lines) -> NewRecords:
-        nonlocal is_checked
-        records = parse(lines)
-        for number, key, _, _, partition, _ in () if is_checked else zip(*records, strict=True):
-            if key is not None and partition is not None:
-                line = lines.texts[lines.numbers.index(number)]
-                if is_exported(line):
-                    _compare_partitions(client, number, json.loads(line.decode(errors="replace")), topic)
-                is_checked = True
-                break
-        return records
-
-    return parse_block
-
-
-def _compare_partitions(client: Client, number: int, exported: dict[str, Any], target: str) -> None:
-    source, before = str(exported["topic"]), exported.get("partition_count")
-    if type(before) is not int:  # only the console's downloads have it
-        # A topic that is missing, or that the user may not describe, has no partitions in the response.
-        before = len(client.retry(lambda: client.metadata([source])).topics[0].partitions)
-    if before and before != (count := len(client.partitions(target))):
-        more = f"first run `millstream topics alter {target} --partitions {before}`"
-        raise InvalidLine(
-            number,
-            f"the lines are of {counted(before, 'partition')}, and {target} has {count}, so producers would "
-            "write the keys to other partitions. To place them again, add --partitioner java or --partitioner "
-            f"librdkafka. To keep the partition numbers, {more if count < before else 'add --as-written'}",
-        )
 
 
 def _whole_files(files: Sequence[str], limit: LineLimit) -> Iterator[Lines]:

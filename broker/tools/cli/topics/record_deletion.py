@@ -9,28 +9,29 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.configs import describe_topics_configs
-from millstream.broker.client.errors import ClientError
-from millstream.broker.client.offsets import end_offsets, first_offsets, offsets_at
-from millstream.broker.client.records import delete_records
 from millstream.broker.number_types import NumberType
+from millstream.broker.operations.record_deletion import (
+    END,
+    Cut,
+    Deletion,
+    plan_deletion,
+    plan_deletion_before,
+    result_text,
+)
 from millstream.broker.state_topics import StateChange, warn_of_change
-from millstream.broker.tools.cli.options import Json, SchemaRegistry, Yes, confirm, named_partitions, parse_time_ms
+from millstream.broker.tools.cli.options import Json, SchemaRegistry, Yes, named_partitions, parse_time_ms
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
-from millstream.broker.tools.cli.output import counted, raise_all, say, show_json, show_result, show_rows, warn
+from millstream.broker.tools.cli.output import raise_all, say, show_json, show_result, show_rows, warn
 from millstream.broker.tools.cli.partitions.reassignment_files import read_offsets
 from millstream.broker.tools.cli.plans import ask_always
-from millstream.protocol import ErrorCode, KafkaError, TopicPartition
+from millstream.protocol import TopicPartition
 
 app = typer.Typer(
     cls=KafkaGroup, no_args_is_help=True, help="Delete records up to an offset or a time, or erase a key."
 )
 
-# The offset that means "delete all records", as in the files of kafka-delete-records.
-END = -1
 COLUMNS = {"topic": "TOPIC", "partition": "PARTITION", "before": "FIRST OFFSET", "after": "NEW", "records": "RECORDS"}
 CONFIRMATION = "delete records"
-POLICY = "cleanup.policy"
 
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would be deleted.")]
 
@@ -46,7 +47,10 @@ def delete(
         int | None, typer.Option("--to-offset", min=0, help="Delete the records before this offset.")
     ] = None,
     to_datetime: Annotated[
-        str | None, typer.Option("--to-datetime", metavar="TIME", help="Delete the records before this time.")
+        str | None,
+        typer.Option(
+            "--to-datetime", metavar="TIME", help="Delete up to the first record with this time or a later one."
+        ),
     ] = None,
     file: Annotated[
         str | None,
@@ -72,17 +76,14 @@ def delete(
         raise typer.BadParameter("give exactly one of --to-offset, --to-datetime and --file")
     if bool(partitions) == (file is not None):
         raise typer.BadParameter("name topics, or a --file that names them")
-    offsets: Mapping[TopicPartition, int]
     if file is not None:
-        offsets = read_offsets(file)
+        plan = plan_deletion(client, read_offsets(file))
+    elif to_datetime is not None:
+        time_ms = parse_time_ms(to_datetime)
+        plan = plan_deletion_before(client, named_partitions(client, partitions or []), time_ms)
     else:
-        time_ms = None if to_datetime is None else parse_time_ms(to_datetime)
-        wanted = named_partitions(client, partitions or [])
-        if time_ms is not None:
-            offsets = offsets_at(client, wanted, time_ms)
-        else:
-            offsets = dict.fromkeys(wanted, to_offset or 0)
-    _delete(client, offsets, dry_run=dry_run, yes=yes, as_json=as_json)
+        plan = plan_deletion(client, dict.fromkeys(named_partitions(client, partitions or []), to_offset or 0))
+    _delete(client, plan, dry_run=dry_run, yes=yes, as_json=as_json)
 
 
 @app.command("erase")
@@ -142,74 +143,26 @@ def empty(
       millstream topics empty orders
       millstream topics empty orders payments --yes
     """
-    _delete(client, dict.fromkeys(named_partitions(client, topics), END), dry_run=dry_run, yes=yes, as_json=as_json)
+    plan = plan_deletion(client, dict.fromkeys(named_partitions(client, topics), END))
+    _delete(client, plan, dry_run=dry_run, yes=yes, as_json=as_json)
 
 
-def _delete(client: Client, offsets: Mapping[TopicPartition, int], *, dry_run: bool, yes: bool, as_json: bool) -> None:
-    """Show which records are before these offsets, and delete them. Records that arrive meanwhile stay."""
-    first, end = first_offsets(client, offsets), end_offsets(client, offsets)
-    planned = {one: end[one] if offset == END else offset for one, offset in offsets.items()}
-    if beyond := [one for one, offset in planned.items() if offset > end[one]]:
-        topic, partition = beyond[0]
-        reason = f"{topic}-{partition} ends at the offset {end[beyond[0]]}, so nothing was deleted"
-        long_enough = [str(each[1]) for each, offset in planned.items() if each[0] == topic and offset <= end[each]]
-        if long_enough:
-            reason += f". These partitions are long enough: {topic}:{','.join(long_enough)}"
-        raise ClientError(reason)
-    planned = {one: offset for one, offset in planned.items() if offset > first[one]}
-    raise_all(_refusals(client, sorted({topic for topic, _ in planned})))
-    rows = [
-        {
-            "topic": topic,
-            "partition": partition,
-            "before": first[topic, partition],
-            "after": offset,
-            "records": offset - first[topic, partition],
-        }
-        for (topic, partition), offset in planned.items()
-    ]
+def _delete(client: Client, plan: Deletion, *, dry_run: bool, yes: bool, as_json: bool) -> None:
     if not as_json:
-        show_rows(rows, columns=COLUMNS, as_json=False, empty="There are no such records. Nothing was deleted.")
-    for topic in {topic for topic, _ in planned}:
+        show_rows(_rows(plan.cuts), columns=COLUMNS, as_json=False, empty="Nothing was deleted.")
+    for topic in {topic for topic, _ in plan.cuts}:
         warn_of_change(topic, StateChange.DELETE_RECORDS, warn)
-    deleted: dict[TopicPartition, int] = {}
-    failures: list[KafkaError] = []
-    if planned and not dry_run:
-        if not yes:
-            count = sum(planned[one] - first[one] for one in planned)
-            say(f"This deletes {counted(count, 'record')}, which cannot be restored.")
-            confirm(CONFIRMATION, otherwise="nothing was deleted")
-        deleted, failures = delete_records(client, planned)
+    ask_always(plan, CONFIRMATION, yes=yes or dry_run)
+    cuts, failures = (plan.cuts, []) if dry_run else plan.apply(client)
     if as_json:
-        rows = [row for row in rows if dry_run or (row["topic"], row["partition"]) in deleted]
-        show_json({"executed": not dry_run, "partitions": rows})
-    elif dry_run and rows:
-        say("This was a dry run. To delete the records, leave out --dry-run.")
-    elif deleted:
-        say(f"Deleted the records in {counted(len(deleted), 'partition')}.")
+        show_json({"executed": not dry_run, "partitions": _rows(cuts)})
+    elif cuts:
+        say("This was a dry run. To delete the records, leave out --dry-run." if dry_run else result_text(cuts))
     raise_all(failures)
 
 
-def _refusals(client: Client, topics: list[str]) -> list[KafkaError]:
-    """Predict the errors of topics whose records the broker would refuse to delete.
-
-    Without this check, the broker would still delete the records of the other topics. A topic whose settings the user
-    may not read is left to the broker."""
-    if not topics:
-        return []
-    internal = {found.name for found in client.topics(topics) if found.is_internal}
-    settings = describe_topics_configs(client, topics, keys=[POLICY], refused={})
-    refusals = []
-    for topic in topics:
-        policy = settings.get(topic, {}).get(POLICY)
-        if topic in internal:
-            reason = f"{topic} is an internal topic, whose records cannot be deleted. Nothing was deleted"
-            refusals.append(KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION, reason))
-        elif policy is not None and policy.value and "delete" not in policy.value:
-            reason = (
-                f"{POLICY} of {topic} does not include delete, so nothing was deleted. Delete single keys with "
-                f"`millstream records erase`, or run `millstream configs alter topic {topic} --set "
-                f"{POLICY}=compact,delete`. Then retention.ms and retention.bytes delete records too"
-            )
-            refusals.append(KafkaError(ErrorCode.POLICY_VIOLATION, reason))
-    return refusals
+def _rows(cuts: Mapping[TopicPartition, Cut]) -> list[dict[str, object]]:
+    return [
+        {"topic": topic, "partition": index, "before": first, "after": before, "records": before - first}
+        for (topic, index), (first, before, _) in cuts.items()
+    ]

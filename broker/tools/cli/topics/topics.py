@@ -13,11 +13,11 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError, UnknownTopic, check
 from millstream.broker.client.offsets import end_offsets, first_offsets, list_offsets
-from millstream.broker.client.partitioners import is_filled_and_compacted
 from millstream.broker.client.reassignments import reassignments
 from millstream.broker.client.topics import add_partitions
 from millstream.broker.client.topics import create_topic as send_create
 from millstream.broker.client.topics import delete_topics as send_delete
+from millstream.broker.operations.partitioners import is_filled_and_compacted
 from millstream.broker.state_topics import STATE_OF, StateChange, warn_of_change
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_of_settings
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool

@@ -1,7 +1,6 @@
 """The console deletes only what was confirmed, and reports no change that has not happened."""
 
 import json
-import zlib
 from contextlib import closing
 from http.client import HTTPConnection
 
@@ -12,10 +11,8 @@ from support.processes.ports import free_ports
 from support.thread_node import NOW_MS, ThreadNode
 from support.waiting import DEADLINE_S, wait_until
 
-from millstream.broker.client.new_records import NewRecord
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.share_groups import set_start_offsets
-from millstream.broker.extensions.console.messages.import_partitions import placed
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import KafkaError
 
@@ -250,17 +247,6 @@ def test_duplicate_is_incomplete_when_a_record_is_refused(console, orders):
     console.change(f"/topics/{orders}/settings", name="message.timestamp.before.max.ms", value=NOW_MS // 2)
 
     assert "refused the message" in duplicate(console, orders)
-
-
-@pytest.mark.parametrize(("count", "may_move", "modulo"), [(3, True, 3), (2, False, 2), (5, True, 5), (5, False, 3)])
-def test_imported_keys_go_where_their_producer_writes_them_or_get_a_warning(count, may_move, modulo):
-    keys, warnings = [b"%d" % number for number in range(20)], []
-    records = [NewRecord(1, key, b"", [], zlib.crc32(key) % 3, None) for key in keys]
-
-    found = placed(records, count, warnings.append, may_move=may_move)
-
-    assert [each.partition for each in found] == [zlib.crc32(key) % modulo for key in keys]
-    assert len(warnings) == (count != 3)
 
 
 def test_registry_needs_a_topic_that_keeps_its_schemas_and_has_no_other_writer(node, console):

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import random
-import zlib
 from urllib.request import urlopen
 
 import pytest
 
-from millstream.broker.client.new_records import NewRecord
 from millstream.broker.extensions.console.cluster.cluster_views import TOPICS_MAX, _first_ones
-from millstream.broker.extensions.console.messages.import_partitions import placed
 from millstream.broker.extensions.console.messages.messages import BYTES_MAX, SEARCH_PARTITIONS_MAX
 from millstream.broker.extensions.console.messages.positions import parse_positions, positions_text
 from millstream.broker.network.http_connection import HEADER_BYTES_MAX
@@ -81,9 +78,12 @@ KEYS = [b"customer-%d" % number for number in range(40)]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("source_count", "kind", "moves"), [(1, "", True), (1, "json", False), (3, "", False)])
-def test_import_moves_keys_unless_the_format_or_an_equal_source_keeps_them(
-    cluster, console, topic, source_count, kind, moves
+@pytest.mark.parametrize(
+    ("source_count", "form", "moves"),
+    [(1, {}, True), (1, {"format": "json", "as_written": "true"}, False), (3, {}, False)],
+)
+def test_import_moves_keys_unless_it_is_as_written_or_of_an_equal_source(
+    cluster, console, topic, source_count, form, moves
 ):
     cluster.create_topic(f"{topic}-source", partitions=source_count)
     cluster.create_topic(topic, partitions=3)
@@ -91,37 +91,11 @@ def test_import_moves_keys_unless_the_format_or_an_equal_source_keeps_them(
     assert not console.warnings(f"/topics/{topic}-source/lines", lines=lines, format="json")
     download = console.page(f"/topics/{topic}-source/download?count=40")
 
-    said = console.warnings(f"/topics/{topic}/lines", lines=download, format=kind)
+    said = console.warnings(f"/topics/{topic}/lines", lines=download, **form)
 
     found = {each.key: each.partition for each in cluster.records(topic)}
     assert found == {key: partition_of(key, 3) if moves else 0 for key in KEYS}
-    assert ("keys have chosen" in said, "kept their partition numbers" in said) == (moves, kind == "json")
-
-
-@pytest.mark.parametrize("partitioner", [partition_of, lambda key, count: zlib.crc32(key) % count], ids=["Java", "C"])
-@pytest.mark.parametrize(("before", "after"), [(2, 6), (6, 2), (6, 6), (50, 100), (500, 500)])
-def test_imported_keys_go_where_their_producer_writes_them_next(partitioner, before, after):
-    records, said = [NewRecord(1, key, b"", partition=partitioner(key, before)) for key in KEYS], []
-
-    found = placed(records, after, said.append, may_move=True)
-
-    assert [each.partition for each in found] == [partitioner(key, after) for key in KEYS]
-    assert len(said) == (before != after)
-
-
-@pytest.mark.parametrize(("keys", "count", "warnings"), [(KEYS, 2, 0), (KEYS, 6, 1), ([None] * 4, 6, 0)])
-def test_import_keeps_partitions_that_no_usual_partitioner_has_chosen(keys, count, warnings):
-    records, said = [NewRecord(1, key, b"", partition=index % 2) for index, key in enumerate(keys)], []
-
-    assert placed(records, count, said.append, may_move=True) == records
-    assert len(said) == warnings
-
-
-def test_few_keys_keep_their_partitions_if_the_download_names_the_same_count():
-    records, said = [NewRecord(1, KEYS[0], b"", partition=0)], []
-    assert placed(records, 60, said.append, may_move=True) != records
-
-    assert placed(records, 60, pytest.fail, may_move=True, source_count=60) == records
+    assert ("keys have chosen" in said) == moves
 
 
 @pytest.mark.slow

@@ -9,7 +9,7 @@ from support.processes.ports import free_ports
 from support.thread_node import ThreadNode
 from support.waiting import wait_until
 
-from millstream.broker.client.offsets import commit_offsets, committed_offsets
+from millstream.broker.client.offsets import commit_offsets, committed_offsets, end_offsets
 from millstream.broker.client.share_groups import set_start_offsets
 from millstream.broker.extensions.console.cluster import move_limits
 from millstream.broker.extensions.console.cluster.move_progress import Remainder
@@ -54,17 +54,21 @@ def test_deletion_names_the_partition_that_it_has_not_reached(node, console):
 
     refusal = console.refusal("/topics/split/deletion", {"offsets": '{"0": 1, "1": 0}', "confirm": "split"})
 
-    assert (refusal, node.read("split")) == ((400, "Without a leader: partition 1."), "b")
+    done = "Deleted the messages of 1 offset in 1 partition."
+    assert (refusal, node.read("split")) == ((400, f"Without a leader: partition 1. {done}"), "b")
 
 
-def test_deletion_names_the_partition_that_has_refused_it(node, console):
+def test_deletion_names_the_topic_that_refuses_it(node, console):
     internal = "__consumer_offsets"
     commit_offsets(node.client, "readers", {("split", 0): 1})
     console.change(f"/topics/{internal}/settings", name="cleanup.policy", value="compact,delete")
 
-    _, reason = console.refusal(f"/topics/{internal}/deletion", {"offsets": '{"0": 1}', "confirm": internal})
+    ends = end_offsets(node.client, [(internal, index) for index in node.client.partitions(internal)])
+    offsets = json.dumps({index: end for (_, index), end in ends.items()})
 
-    assert "Partition 0 has kept its messages" in reason
+    _, reason = console.refusal(f"/topics/{internal}/deletion", {"offsets": offsets, "confirm": internal})
+
+    assert f"{internal} is an internal topic" in reason
 
 
 def test_move_drops_a_replica_only_when_the_number_may_change(node, console):

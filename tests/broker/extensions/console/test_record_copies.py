@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import time
-import zlib
 from http.client import IncompleteRead
 from urllib.request import urlopen
 
@@ -278,7 +277,7 @@ def test_import_is_refused_only_if_retention_would_delete_a_record(node, console
 
 @pytest.mark.parametrize("partitioner", ["consistent_random", "murmur2_random"])
 @pytest.mark.parametrize("what", ["messages", "lines", "copies"])
-def test_key_goes_to_the_partition_of_the_topics_producers_or_is_refused(node, console, topic, what, partitioner):
+def test_key_goes_to_the_partition_of_the_topics_producers(node, console, topic, what, partitioner):
     node.create(topic, partitions=5)
     produce(node, topic, [{"key": key, "value": "old"} for key in KEYS], partitioner=partitioner)
     key = stored(node, topic)[1][0][0]
@@ -289,10 +288,6 @@ def test_key_goes_to_the_partition_of_the_topics_producers_or_is_refused(node, c
     }
     form, path = forms[what], f"/topics/{topic}/{what}"
 
-    if partitioner == "consistent_random":
-        assert zlib.crc32(key) % 5 == 1
-        assert "fit librdkafka's partitioner" in console.refusal(path, form)[1]
-        form["partitioner"] = "librdkafka"
     console.change(path, **form)
 
     assert [sum(each[0] == key for each in records) for records in stored(node, topic)] == [0, 2, 0, 0, 0]

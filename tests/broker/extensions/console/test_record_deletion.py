@@ -82,8 +82,9 @@ def test_incomplete_deletion_is_refused(
 
 def test_compacted_topic_says_how_to_delete_its_messages(cluster: millstream.Cluster, console: ConsoleClient) -> None:
     cluster.create_topic("last-values", configs={"cleanup.policy": "compact"})
+    cluster.produce("last-values", [("a", "1")])
 
-    assert "set cleanup.policy to compact,delete" in console.refusal("/topics/last-values/deletion")[1]
+    assert "--set cleanup.policy=compact,delete" in console.refusal("/topics/last-values/deletion")[1]
 
 
 def test_preview_says_when_no_message_is_left(cluster: millstream.Cluster, console: ConsoleClient) -> None:
@@ -107,5 +108,7 @@ def test_nothing_is_deleted_when_an_offset_is_beyond_the_end(
     sent = console.refusal(path, {"offsets": '{"0": 5, "1": 11}', "confirm": "beyond"})
 
     assert previewed == (400, "beyond-0 ends at the offset 10, so nothing was deleted")
-    assert sent[1] == "beyond-1 ends at the offset 10, so nothing was deleted. These partitions are long enough: 0"
+    assert (
+        sent[1] == "beyond-1 ends at the offset 10, so nothing was deleted. These partitions are long enough: beyond:0"
+    )
     assert [each["first"] for each in console.view(path)["lost"]] == [0, 0]

@@ -76,7 +76,7 @@ def test_records_are_deleted_when_the_user_may_not_read_the_settings(call, tmp_p
     call("admin", ["acls", "create", "--allow", "User:alice", "--operation", "delete", "--topic", "logs"])
     call("alice", ["configs", "describe", "topic", "logs"], code=1)
 
-    assert "Deleted the records in 1 partition" in call("alice", ["topics", "empty", "logs", "--yes"])
+    assert "Deleted the messages of 1 offset in 1 partition" in call("alice", ["topics", "empty", "logs", "--yes"])
 
     call("admin", ["acls", "delete", "--principal", "User:alice"])
 

@@ -124,11 +124,10 @@ def test_group_commits_no_record_that_the_reader_has_discarded(node, command, to
 @pytest.fixture
 def of_librdkafka(node, command, topic):
     node.create(topic, partitions=3)
-    command("produce T -K: --partitioner librdkafka", "c7:first\n")
-    assert counts(node, topic).index(1) == OF_LIBRDKAFKA
+    command("produce T -K: --partitioner librdkafka", "".join(f"c{number}:first\n" for number in range(20)))
+    return counts(node, topic)
 
 
-@pytest.mark.usefixtures("of_librdkafka")
 @pytest.mark.parametrize(
     ("line", "lines"),
     [
@@ -138,12 +137,13 @@ def of_librdkafka(node, command, topic):
         ("-P -t T -K: -Z", "c7:\n"),
     ],
 )
-def test_key_is_refused_when_the_topic_has_another_partitioner(node, command, topic, line, lines):
-    assert "--partitioner librdkafka" in command(line, lines, code=1).err
-    assert sum(counts(node, topic)) == 1
+def test_key_follows_the_partitioner_of_the_topic(node, command, topic, of_librdkafka, line, lines):
+    command(line, lines)
+
+    of_librdkafka[OF_LIBRDKAFKA] += 1
+    assert counts(node, topic) == of_librdkafka
 
 
-@pytest.mark.usefixtures("of_librdkafka")
 @pytest.mark.parametrize(
     ("line", "lines", "partition"),
     [
@@ -157,43 +157,37 @@ def test_key_is_refused_when_the_topic_has_another_partitioner(node, command, to
         ("produce T", "no key\n", 0),
     ],
 )
-def test_record_is_written_when_its_partition_is_no_guess(node, command, topic, line, lines, partition):
+def test_record_is_written_when_its_partition_is_no_guess(node, command, topic, of_librdkafka, line, lines, partition):
     command(line, lines)
 
-    assert counts(node, topic) == [(each == OF_LIBRDKAFKA) + (each == partition) for each in range(3)]
-
-
-def test_refusal_of_a_copy_into_fewer_partitions_names_a_command_that_helps(node, command, topic):
-    node.create(topic, partitions=3)
-    command("produce T -K: -p 2", "a:1\n")
-    export, copy = command("consume T --json").out, f"produce {topic}-copy --format json"
-
-    command(command(copy, export, code=1).err.split("`")[1].removeprefix("millstream "))
-    command(copy, export)
-
-    assert counts(node, f"{topic}-copy") == [0, 0, 1]
+    assert counts(node, topic) == [count + (each == partition) for each, count in enumerate(of_librdkafka)]
 
 
 @pytest.mark.parametrize(
     ("partitions", "options", "found"),
-    [(3, "", [0, 0, 0]), (3, "--partitioner java", [0, 0, 1]), (3, "--as-written", [1, 0, 0]), (1, "", [1])],
+    [(3, "", [0, 0, 1]), (3, "--partitioner java", [0, 0, 1]), (3, "--as-written", [1, 0, 0]), (1, "", [1])],
 )
-def test_copy_into_other_partitions_needs_a_choice(node, command, topic, partitions, options, found):
+def test_copy_into_other_partitions_places_keys_unless_it_is_as_written(
+    node, command, topic, partitions, options, found
+):
     command("produce T -K:", "c7:a\n")
     node.create(copy := f"{topic}-copy", partitions=partitions)
 
-    command(f"produce {copy} --format json {options}", command("consume T --json").out, code=int(not any(found)))
+    command(f"produce {copy} --format json {options}", command("consume T --json").out)
 
     assert counts(node, copy) == found
 
 
-@pytest.mark.parametrize(("more", "count"), [({"partition_count": 3}, 0), ({"partition_count": 1}, 1), ({}, 1)])
-def test_download_of_another_cluster_is_refused_only_if_it_has_other_partitions(node, command, topic, more, count):
-    line = json.loads(EXPORTED) | {"topic": "elsewhere", "timestamp": NOW_MS} | more
+@pytest.mark.parametrize(
+    ("more", "partition"), [({"partition_count": 3}, 0), ({"partition_count": 2}, OF_JAVA), ({"partition": 7}, OF_JAVA)]
+)
+def test_download_of_another_cluster_is_placed_again_if_it_has_other_partitions(node, command, topic, more, partition):
+    node.create(topic, partitions=3)
+    line = json.loads(EXPORTED) | {"topic": "elsewhere", "timestamp": NOW_MS, "key": "c7"} | more
 
-    command("produce T --format json", json.dumps(line), code=1 - count)
+    command("produce T --format json", json.dumps(line))
 
-    assert counts(node, topic) == [count]
+    assert counts(node, topic).index(1) == partition
 
 
 def test_partitioner_class_in_the_file_of_kafkas_tool_is_refused(command):

@@ -56,7 +56,7 @@ def test_records_are_only_deleted_after_a_confirmation(
     monkeypatch.setattr("sys.stdin", io.StringIO("delete records\n"))
     assert run(command) == 0
     assert first_offsets(broker, topic) == [0, 4]
-    assert "This deletes 4 records, which cannot be restored." in capfd.readouterr().err
+    assert f"{topic} will lose the messages of 4 offsets in 1 partition." in capfd.readouterr().err
 
 
 @pytest.mark.parametrize(

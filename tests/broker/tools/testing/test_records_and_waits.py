@@ -258,21 +258,16 @@ def test_records_with_one_meaning_are_written(cluster, records, expected):
     assert stored(cluster) == expected
 
 
-def test_keys_are_refused_only_where_the_topic_shows_another_partitioner(cluster):
+def test_keys_follow_librdkafka_where_the_topic_shows_it(cluster):
     keys = [f"c{number}" for number in range(20)]
-    for topic in ("profiles", "of-java"):
-        cluster.create_topic(topic, partitions=3)
+    cluster.create_topic("profiles", partitions=3)
     deliver(producer(cluster.bootstrap), "profiles", [{"key": key, "value": "one"} for key in keys])
 
-    for value in ("two", None):
-        with pytest.raises(ClusterError, match='partitioner="librdkafka"'):
-            cluster.produce("profiles", ["first", *((key, value) for key in keys)])
-        cluster.produce("of-java", [(key, value) for key in keys])
+    cluster.produce("profiles", ["first", *((key, "two") for key in keys)])
     cluster.produce("profiles", [(key, None) for key in keys], partitioner="librdkafka")
 
     records = cluster.records("profiles")
-    assert (len(records), len({(each.key, each.partition) for each in records})) == (40, 20)
-    cluster.produce("profiles", "without a key")
+    assert (len(records), len({(each.key, each.partition) for each in records})) == (61, 21)
 
 
 def test_lists_and_bytes_become_settings_in_kafkas_format():

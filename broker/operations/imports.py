@@ -1,0 +1,141 @@
+"""Writes the records of a user, for `produce`, the console, seed data and `Cluster.produce`.
+
+A key must go where producers will write it next: see `partitioners.py`. A record that names its partition keeps it,
+unless the user has chosen a partitioner, or it is of an export from a topic with another partition count. Then the key
+is placed again: with the partitioner that the topic proves, or else the export, or else with Java's.
+
+The first of these gives the partition count of an export:
+
+1. its lines
+2. a topic of its name in this cluster, other than the target
+3. a partition that the target lacks, or its first keys, if they fit a usual partitioner only with another count
+
+Otherwise it counts as the same, so the copy of a topic whose producers choose partitions is exact.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cached_property
+from itertools import islice
+from typing import Any, NamedTuple
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.new_records import NewRecords
+from millstream.broker.client.producer import Producer
+from millstream.broker.operations.partitioners import Partitioner, Sample, TopicKeys, proof_of
+from millstream.protocol import KafkaError
+
+# How many keys of an export are examined.
+EXPORT_KEYS_MAX = 400
+MOVED = "the records are from a topic with another number of partitions, so the keys have chosen the partitions"
+
+
+class Origin(NamedTuple):
+    """The topic of an export, as its lines describe it."""
+
+    topic: str
+    partition_count: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class Wish:
+    """`keeps_partitions` turns the rule for exports off. `note` gets a sentence if that rule moves keys.
+
+    `unreadable` are topics whose keys the user is known to have no permission for."""
+
+    partitioner: Partitioner | None = None
+    keeps_partitions: bool = False
+    note: Callable[[str], None] = lambda sentence: None
+    unreadable: Container[str] = ()
+
+
+class Placement:
+    """Chooses the partitions of one import, block by block. Without a `client`, the result depends only on the records.
+
+    A key that stays without a partition belongs where Java's partitioner places it."""
+
+    def __init__(self, partition_count: int, wish: Wish, client: Client | None = None, topic: str = "") -> None:
+        self.origin: Origin | None = None
+        self._count, self._wish, self._client, self._topic = partition_count, wish, client, topic
+        self._keys = self._keys_of(topic, partition_count)
+        self._exported: Sample = set()
+        self._examined_count = 0
+        self._moves_with: Partitioner | None = None
+
+    def place(self, records: NewRecords) -> NewRecords:
+        """Set `origin` before, if the records are exported. Raises UnknownPartition."""
+        partitioner = self._wish.partitioner
+        if self.origin is not None and not self._wish.keeps_partitions:
+            partitioner = partitioner or self._moves_with or self._judge_export(records)
+            if records.first_outside(self._count) is not None:
+                records = records._replace(partitions=[each and each % self._count for each in records.partitions])
+        if partitioner is not None:
+            return partitioner.place(records.placed_by_key(), self._count)
+        if self._keys is None or None not in records.partitions or not any(records.keys):
+            return records
+        return self._keys.place(records)
+
+    def _judge_export(self, records: NewRecords) -> Partitioner | None:
+        """The partitioner that places all keys from this block on. None if the block keeps its partitions."""
+        if self._source_count == self._count or not any(records.keys):
+            return None
+        is_other = self._source_count > 0 or records.first_outside(self._count) is not None
+        if room := EXPORT_KEYS_MAX - self._examined_count:
+            pairs = zip(records.keys, records.partitions, strict=True)
+            found = list(islice(((key, at) for key, at in pairs if key and at is not None and at >= 0), room))
+            self._exported.update(found)
+            self._examined_count += len(found)
+            is_other = is_other or self._keys_show_other_count()
+        if not is_other:
+            return None
+        proof = (self._keys and self._keys.proof) or proof_of(self._exported, self._source_count)
+        if proof is None and self.origin and (source := self._keys_of(self.origin.topic, self._local_count)):
+            proof = source.proof  # the first block of a pipe can have few keys
+        self._moves_with = proof.partitioner if proof else Partitioner.JAVA
+        self._wish.note(MOVED)
+        return self._moves_with
+
+    def _keys_show_other_count(self) -> bool:
+        if any(each.fits(self._exported, self._count) for each in Partitioner):
+            return False
+        if proof := proof_of(self._exported, self._count):
+            return proof.partition_count != self._count
+        seen_count = 1 + max(at for _, at in self._exported)
+        return any(each.fits(self._exported, seen_count) for each in Partitioner)
+
+    @cached_property
+    def _source_count(self) -> int:
+        """0 if it is unknown."""
+        return (self.origin and self.origin.partition_count) or self._local_count
+
+    @cached_property
+    def _local_count(self) -> int:
+        """0 if the cluster shows no such topic. An export with the target's own name is often of another cluster."""
+        client, name = self._client, self.origin.topic if self.origin else self._topic
+        with suppress(ClientError, KafkaError):
+            if client is not None and name != self._topic:
+                return len(client.retry(lambda: client.metadata([name])).topics[0].partitions)
+        return 0
+
+    def _keys_of(self, topic: str, partition_count: int) -> TopicKeys | None:
+        if self._client is None or topic in self._wish.unreadable:
+            return None
+        return TopicKeys(self._client, topic, partition_count)
+
+
+class Import(Producer):
+    """A producer with the `placement` for its topic. Pass each block through that before you add it."""
+
+    def __init__(self, client: Client, topic: str, wish: Wish, **options: Any) -> None:
+        """`options` are those of `Producer`."""
+        super().__init__(client, topic, **options)
+        self.placement = Placement(self._partition_count, wish, client, topic)
+
+    def write(self, records: NewRecords) -> None:
+        """Place and write one block. Raises UnknownPartition before it writes anything, or what `flush` raises."""
+        self.add_all(self.placement.place(records))
+        self.flush()

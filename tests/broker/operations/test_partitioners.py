@@ -1,0 +1,167 @@
+"""Where a key goes, given the keys that a topic or an export has."""
+
+import confluent_kafka
+import pytest
+from support.thread_node import ThreadNode
+
+from millstream.broker.client.consumer import Progress, consume
+from millstream.broker.client.new_records import NewRecord, NewRecords
+from millstream.broker.client.offsets import end_offsets
+from millstream.broker.client.topics import add_partitions, create_topic
+from millstream.broker.operations.imports import Import, Origin, Placement, Wish
+from millstream.broker.operations.partitioners import SAMPLE_OFFSETS, Partitioner, UnknownPartition, proof_of
+
+JAVA, LIBRDKAFKA = Partitioner
+KEYS = [b"c%d" % number for number in range(8 * SAMPLE_OFFSETS)]
+COMPACTED = {"cleanup.policy": "compact"}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with ThreadNode(tmp_path_factory.mktemp("node")) as running:
+        yield running
+
+
+def block(keys, value=b"v", partition_of=lambda key: None):
+    return NewRecords.of(NewRecord(at, key, value, (), partition_of(key)) for at, key in enumerate(keys))
+
+
+def write(node, topic, keys, partitioner=None, partition=None):
+    Import(node.client, topic, Wish(partitioner), partition=partition).write(block(keys))
+
+
+def partitions_of(records, count):
+    return [JAVA.partition_of(each.key, count) if each.partition is None else each.partition for each in records.rows()]
+
+
+def chosen(node, topic, keys, value=b"v"):
+    count = len(node.client.partitions(topic))
+    return partitions_of(Placement(count, Wish(), node.client, topic).place(block(keys, value)), count)
+
+
+def homes(partitioner, keys, count):
+    return [partitioner.partition_of(key, count) for key in keys]
+
+
+@pytest.mark.parametrize(("ours", "settings"), [(LIBRDKAFKA, {}), (JAVA, {"partitioner": "murmur2_random"})])
+def test_partitioner_agrees_with_a_real_producer(node, topic, ours, settings):
+    create_topic(node.client, topic, partitions=7)
+    producer = confluent_kafka.Producer({"bootstrap.servers": node.bootstrap, **settings})
+    for key in KEYS:
+        producer.produce(topic, b"v", key)
+    assert not producer.flush(60)
+
+    ends = end_offsets(node.client, [(topic, index) for index in range(7)])
+    batches = consume(node.client, Progress(dict.fromkeys(ends, 0), ends))
+
+    assert {each.key: one[1] for one, records in batches for each in records} == {
+        key: ours.partition_of(key, 7) for key in KEYS
+    }
+
+
+@pytest.mark.parametrize("partitioner", Partitioner)
+@pytest.mark.parametrize(("before", "after", "keys"), [(3, 3, 8), (2, 2, 400), (40, 40, 400), (2, 5, 30), (6, 7, 400)])
+def test_keys_follow_the_partitioner_that_the_topic_proves(node, topic, partitioner, before, after, keys):
+    create_topic(node.client, topic, partitions=before, configs=COMPACTED)
+    write(node, topic, KEYS[:keys], partitioner)
+    if after > before:
+        add_partitions(node.client, topic, after)
+
+    assert chosen(node, topic, KEYS) == homes(partitioner, KEYS, after)
+
+
+def test_some_other_keys_do_not_hide_librdkafka(node, topic):
+    create_topic(node.client, topic, partitions=3)
+    write(node, topic, KEYS, LIBRDKAFKA)
+    write(node, topic, KEYS[:20], JAVA)
+
+    assert chosen(node, topic, KEYS) == homes(LIBRDKAFKA, KEYS, 3)
+
+
+@pytest.mark.parametrize("count", [2, 3, 5000])
+def test_one_key_proves_nothing(count):
+    assert not any(proof_of({(key, LIBRDKAFKA.partition_of(key, count))}, count) for key in KEYS)
+
+
+@pytest.mark.parametrize("keys", [KEYS[:1], [key for key in KEYS if not LIBRDKAFKA.partition_of(key, 2)][:40]])
+def test_keys_of_a_topic_that_had_one_partition_are_placed_by_java(node, topic, keys):
+    create_topic(node.client, topic, partitions=1)
+    write(node, topic, keys)
+    add_partitions(node.client, topic, 2)
+
+    assert chosen(node, topic, KEYS) == homes(JAVA, KEYS, 2)
+
+
+@pytest.mark.parametrize("keys", [[], [None, b""], KEYS], ids=["empty", "no keys", "chosen partition"])
+def test_topic_without_a_proof_gets_javas_partitions(node, topic, keys):
+    create_topic(node.client, topic, partitions=3)
+    write(node, topic, keys, partition=1)
+
+    assert chosen(node, topic, KEYS) == chosen(node, topic, KEYS, None) == homes(JAVA, KEYS, 3)
+
+
+def test_few_keys_of_librdkafka_stay_and_new_ones_are_placed_by_java(node, topic):
+    create_topic(node.client, topic, partitions=3)
+    few = [key for key in KEYS if LIBRDKAFKA.partition_of(key, 3) == 2 != JAVA.partition_of(key, 3)][:2]
+    write(node, topic, few, LIBRDKAFKA)
+
+    assert chosen(node, topic, [*few, *KEYS[100:]]) == [2, 2, *homes(JAVA, KEYS[100:], 3)]
+
+
+def test_compacted_topic_with_its_own_partitioner_refuses_only_a_key_that_it_may_have(node, topic):
+    create_topic(node.client, topic, partitions=3, configs=COMPACTED)
+    write(node, topic, KEYS[:40], partition=2)
+    assert chosen(node, topic, [*KEYS[:40], b"c99"]) == [*[2] * 40, JAVA.partition_of(b"c99", 3)]
+
+    write(node, topic, KEYS, partition=2)
+    assert chosen(node, topic, [KEYS[0], KEYS[-1]], None) == [2, 2]
+    with pytest.raises(UnknownPartition):
+        chosen(node, topic, [KEYS[200]])
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+def test_tombstone_also_reaches_the_former_partition_of_a_compacted_key(node, topic, policy):
+    create_topic(node.client, topic, partitions=2, configs={"cleanup.policy": policy})
+    write(node, topic, KEYS)
+    add_partitions(node.client, topic, 5)
+    moves = {JAVA.partition_of(key, 2) != JAVA.partition_of(key, 5): key for key in KEYS[:20]}
+
+    found = chosen(node, topic, [moves[False], moves[True]], None)
+
+    former = homes(JAVA, [moves[True]], 2) if policy == "compact" else []
+    assert found == [*homes(JAVA, [moves[False], moves[True]], 5), *former]
+
+
+def imported(records, count, source_count=None, block_size=1000):
+    """The partitions of the keys, and the number of notes. The blocks are in the order in which `consume` prints."""
+    notes, found = [], {}
+    placement = Placement(count, Wish(note=notes.append))
+    placement.origin = Origin("source", source_count)
+    records = NewRecords.of(sorted(records.rows(), key=lambda each: each.partition))
+    for start in range(0, len(records.keys), block_size):
+        part = placement.place(records.part(start, start + block_size))
+        found |= zip(part.keys, partitions_of(part, count), strict=True)
+    return found, len(notes)
+
+
+@pytest.mark.parametrize("partitioner", Partitioner)
+@pytest.mark.parametrize("block_size", [200, 10_000])
+@pytest.mark.parametrize(("before", "after"), [(2, 3), (2, 6), (6, 2), (6, 6), (23, 4), (50, 100), (500, 500)])
+def test_exported_keys_go_where_their_producer_writes_them_next(partitioner, block_size, before, after):
+    keys = [b"customer-%d" % number for number in range(5000)]
+    export = block(keys, partition_of=lambda key: partitioner.partition_of(key, before))
+
+    found, notes = imported(export, after, block_size=block_size)
+
+    assert (found, notes) == (dict(zip(keys, homes(partitioner, keys, after), strict=True)), before != after)
+
+
+@pytest.mark.parametrize(
+    ("count", "source_count", "moves"),
+    [(3, None, False), (6, None, False), (3, 3, False), (6, 3, True), (2, None, True)],
+)
+def test_export_with_chosen_partitions_moves_only_if_the_count_is_known_to_differ(count, source_count, moves):
+    found, notes = imported(block(KEYS, partition_of=lambda key: KEYS.index(key) % 3), count, source_count)
+
+    assert [found[key] for key in KEYS] == (homes(JAVA, KEYS, count) if moves else [at % 3 for at in range(len(KEYS))])
+    assert notes == moves
