@@ -110,7 +110,9 @@ def checksum_of(read: Read, start: int, end: int, crc: int = 0) -> int:
 
 
 def are_intact(read: Callable[[int, int], bytes], position: int, end: int, end_offset: int) -> bool:
-    """Whether [position, end) consists of batches with right checksums, whose offsets rise to exactly `end_offset`."""
+    """Whether [position, end) consists of intact batches, whose offsets rise and stay below `end_offset`.
+
+    The last batch may end before `end_offset`, because compaction leaves gaps."""
     offset = 0
     while position < end:
         try:
@@ -127,7 +129,7 @@ def are_intact(read: Callable[[int, int], bytes], position: int, end: int, end_o
         if run is None:
             return False
         position, offset = position + run[0], run[1]
-    return offset == end_offset
+    return True
 
 
 def proven_size(read: Read, position: int, end: int) -> int:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 from support.log import batch
-from support.log.batches import NOW_MS
+from support.log.batches import NOW_MS, keyed_batch
 from support.log.logs import LogOnDisk
 
-from millstream.broker.log import NEVER_STORED
+from millstream.broker.log import NEVER_STORED, LogConfig
 from millstream.broker.log.segments.trusted_ranges import TRUSTED_S
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.wal import CorruptionError
@@ -107,6 +107,22 @@ def test_slow_reader_gets_intact_batches_of_several_epochs_when_the_log_was_dele
     log.logs.delete(log.log)
     log.now_s += TRUSTED_S
     assert stored.without(5).read() == expected[5:]
+
+
+def test_slow_reader_gets_intact_batches_when_compaction_has_left_a_gap_after_them() -> None:
+    on_disk = LogOnDisk(LogConfig(cleanup_policy=("compact",), min_cleanable_dirty_ratio=0.0, index_interval_bytes=500))
+    log, now_s = on_disk.log, 0.0
+    log.disk.volume.now_s = lambda: now_s
+    for number in range(60):
+        on_disk.append(keyed_batch([(b"%d" % number if number % 2 else b"replaced", bytes(200))]))
+    on_disk.cleaner.roll(log, NOW_MS)
+    assert on_disk.compact(NOW_MS)
+    expected = bytes(log.read(1, max_bytes=100_000, max_offset=60).records)
+    slices = [log.read(1, max_bytes=size, max_offset=60, stored_bytes_min=1).stored for size in range(1000, 3000, 100)]
+
+    now_s += TRUSTED_S
+
+    assert [each.read() for each in slices] == [expected[: len(each)] for each in slices]
 
 
 def test_search_for_the_newest_record_does_not_use_a_changed_batch() -> None:
