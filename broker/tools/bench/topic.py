@@ -15,7 +15,7 @@ import dataclasses
 import os
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 from millstream.broker.client.client import Client
@@ -143,25 +143,12 @@ def _remove(client: Client, topic: str, warn: Callable[[str], None]) -> None:
     client.disconnect()  # an interrupt may have left a response unread
     remains = f"To remove it, run: millstream topics delete {topic}"
     try:
-        absent = _absent_replicas(client, topic)
         _delete(client, topic)
     except (ClientError, KafkaError, ProtocolError) as error:
         warn(f"cannot remove the topic of this run: {error}. {remains}")
-        return
     except KeyboardInterrupt:
         warn(f"the topic of this run may remain. {remains}")
         raise
-    for node_id in absent:
-        warn(f"broker {node_id} is down, and may keep its copy of the topic as {topic}-*-stray. You can delete that")
-
-
-def _absent_replicas(client: Client, topic: str) -> list[int]:
-    """The brokers that have a replica of the topic, and are down. Empty if that is unknown."""
-    with suppress(ClientError, KafkaError):
-        [found] = client.metadata([topic]).topics
-        return sorted({node_id for partition in found.partitions for node_id in partition.offline_replicas})
-    client.disconnect()
-    return []
 
 
 def _delete(client: Client, topic: str) -> None:

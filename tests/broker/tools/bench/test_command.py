@@ -182,24 +182,20 @@ def test_topic_is_used_and_removed_when_the_response_to_its_creation_is_lost(tmp
 
 
 @pytest.mark.exhaustive
-def test_run_names_the_broker_that_keeps_a_copy_of_the_removed_topic():
+def test_broker_that_was_down_keeps_no_copy_of_the_removed_topic():
     warnings = []
     with millstream.Cluster(3) as cluster, closing(new_client(cluster.bootstrap)) as client:
         options = BenchOptions(bootstrap_servers=cluster.bootstrap)
-        with topic_for_run(client, options, TopicWishes(), warnings.append):
-            pass
-        assert warnings == []
-
         with topic_for_run(client, options, TopicWishes(), warnings.append) as topic:
+            first = f"*/{topic.options.topic}-0"
+            wait_until(lambda: len(list(cluster.directory.rglob(first))) == 3)
             cluster.stop(2)
-            for address in cluster.bootstrap.split(",")[::2]:
-                with closing(new_client(address)) as other:
-                    wait_until(
-                        lambda other=other: other.topics([topic.options.topic])[0].partitions[0].offline_replicas
-                    )
 
-    [warning] = warnings
-    assert warning.startswith("broker 2 is down") and f"{topic.options.topic}-*-stray" in warning
+        cluster.start(2)
+
+        kept = f"{topic.options.topic}-*"
+        wait_until(lambda: all(each.name.endswith("-delete") for each in cluster.directory.rglob(kept)))
+    assert warnings == []
 
 
 @pytest.mark.exhaustive
