@@ -398,8 +398,8 @@ class RaftQuorum:
         except ConflictingHistory as error:
             self._fail(
                 CorruptionError(
-                    f"this node has metadata that the other controllers have lost ({error}). Most of them run on old "
-                    "copies of their data directories. Stop all nodes, and bring the newest ones back, or replace "
+                    f"this node has metadata that the other controllers have lost ({error}). Most of them have begun "
+                    "with empty or old data directories. Stop all nodes, and bring the newest ones back, or replace "
                     f"metadata/ of every other node by a copy of {self._directory}. To keep their metadata instead, "
                     f"delete {self._directory} and meta.properties of this node: it then takes over their "
                     "metadata, without the topics and settings that only it has"
