@@ -20,6 +20,8 @@ TOPIC_NAME_LENGTH_MAX = 249
 NAMED_MAX = 20
 # How many partitions of internal topics a shortened list has at most.
 INTERNAL_NAMED_MAX = 3
+# Begins the refusal of a new topic that waits for further brokers. Its error code does not show that a retry helps.
+CLUSTER_IS_STARTING = "the cluster is starting"
 
 _LEGAL_NAME = re.compile(r"[a-zA-Z0-9._-]+")
 

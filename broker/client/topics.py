@@ -11,6 +11,7 @@ from millstream.broker.client.client import RETRY_BACKOFF_S, Client
 from millstream.broker.client.connection import THROTTLE_S_MAX
 from millstream.broker.client.errors import check
 from millstream.broker.platform.real_time import monotonic_s
+from millstream.broker.topic_names import CLUSTER_IS_STARTING
 from millstream.protocol import ApiKey, ErrorCode, TopicPartition
 from millstream.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
@@ -80,7 +81,7 @@ def create_topics(client: Client, topics: list[CreatableTopic], *, validate_only
         response = client.controller().send(request, CreateTopicsResponse)
         return response.topics, response.throttle_time_ms
 
-    return _within_quota(client, [each.name for each in topics], create)
+    return _repeat_postponed(client, [each.name for each in topics], create)
 
 
 def describe_partitions(
@@ -111,7 +112,7 @@ def add_partitions(client: Client, topic: str, count: int, *, validate_only: boo
         response = client.controller().send(request, CreatePartitionsResponse)
         return response.results, response.throttle_time_ms
 
-    [result] = _within_quota(client, [topic], add)
+    [result] = _repeat_postponed(client, [topic], add)
     check(result.error_code, result.error_message, about=f"topic {topic}")
 
 
@@ -133,24 +134,31 @@ def delete_topics(client: Client, topics: Sequence[str]) -> list[DeletableTopicR
         response = connection.send(request, DeleteTopicsResponse)
         return response.responses, response.throttle_time_ms
 
-    return _within_quota(client, topics, delete)
+    return _repeat_postponed(client, topics, delete)
 
 
-def _within_quota(
+def _repeat_postponed(
     client: Client, topics: Sequence[str], change: Callable[[Container[str]], tuple[list[Result], int]]
 ) -> list[Result]:
-    """Repeat `change` for the topics that controller_mutation_rate has refused (KIP-599). Returns the last results.
+    """Repeat `change` for the topics that only have to wait. Returns the last results.
 
     `change` returns the results and the throttle time. A refusal stays if nothing is accepted for `THROTTLE_S_MAX`."""
     done: list[Result] = []
     waiting, deadline_s = set(topics), monotonic_s() + THROTTLE_S_MAX
     while True:
         results, throttle_ms = client.retry(partial(change, waiting))
-        throttled = [each for each in results if each.error_code == ErrorCode.THROTTLING_QUOTA_EXCEEDED]
-        done += [each for each in results if each.error_code != ErrorCode.THROTTLING_QUOTA_EXCEEDED]
-        if len(throttled) < len(results):
+        postponed = [each for each in results if _is_postponed(each)]
+        done += [each for each in results if not _is_postponed(each)]
+        if len(postponed) < len(results):
             deadline_s = monotonic_s() + THROTTLE_S_MAX
-        if not throttled or monotonic_s() + throttle_ms / 1000 >= deadline_s:
-            return done + throttled
-        waiting = {each.name or "" for each in throttled}
+        if not postponed or monotonic_s() + throttle_ms / 1000 >= deadline_s:
+            return done + postponed
+        waiting = {each.name or "" for each in postponed}
         time.sleep(min(max(throttle_ms / 1000, RETRY_BACKOFF_S), THROTTLED_PAUSE_S_MAX))
+
+
+def _is_postponed(result: Result) -> bool:
+    """Whether the topic waits for controller_mutation_rate (KIP-599), or for the brokers of a starting cluster."""
+    if result.error_code == ErrorCode.INVALID_REPLICATION_FACTOR:
+        return (result.error_message or "").startswith(CLUSTER_IS_STARTING)
+    return result.error_code == ErrorCode.THROTTLING_QUOTA_EXCEEDED

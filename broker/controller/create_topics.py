@@ -22,7 +22,7 @@ from millstream.broker.metadata import (
     topic_name_problem,
 )
 from millstream.broker.state_topics import OWN_DEFAULTS
-from millstream.broker.topic_names import CLUSTER_METADATA
+from millstream.broker.topic_names import CLUSTER_IS_STARTING, CLUSTER_METADATA
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 # The client leaves this value to the broker's default.
@@ -142,7 +142,7 @@ def _assignments_of(image: MetadataImage, topic: NewTopic, defaults: TopicDefaul
     if unspecified and defaults.awaits_brokers and defaults.replication_factor > len(image.brokers):
         raise KafkaError(
             ErrorCode.INVALID_REPLICATION_FACTOR,
-            f"the cluster is starting, and waits up to {WAIT_S:g} s for further brokers: {len(image.brokers)} of "
+            f"{CLUSTER_IS_STARTING}, and waits up to {WAIT_S:g} s for further brokers: {len(image.brokers)} of "
             f"{defaults.replication_factor} have registered. Try again, or give the topic a replication factor",
         )
     return place_replicas(
