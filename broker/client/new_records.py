@@ -48,6 +48,8 @@ class NewRecords(NamedTuple):
 
     def placed_by_key(self) -> NewRecords:
         """The same records, of which only those without a key keep their partitions."""
+        if self.partitions.count(None) == len(self.partitions):
+            return self
         pairs = zip(self.keys, self.partitions, strict=True)
         return self._replace(partitions=[partition if key is None else None for key, partition in pairs])
 

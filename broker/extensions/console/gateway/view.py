@@ -23,7 +23,6 @@ from millstream.broker.security import (
     ALTER_CLUSTER,
     DESCRIBE_CLUSTER,
     DESCRIBE_TOPIC,
-    WRITE_TOPIC,
     AuditLog,
     Authorizer,
     Permission,
@@ -104,13 +103,6 @@ class ClusterView:
     def topic_settings(self, name: str) -> TopicSettings | None:
         """The settings of a topic. None if the user may not see them."""
         return self._settings(name) if self._permissions.may(DESCRIBE_TOPIC_SETTINGS, name) else None
-
-    def batch_bytes_max(self, topic: str) -> int:
-        """The topic's max.message.bytes. Raises HttpError if the user may not write to the topic."""
-        self._permissions.require(WRITE_TOPIC, topic)
-        bytes_max = self._settings(topic).value("max.message.bytes")
-        assert isinstance(bytes_max, int)
-        return bytes_max
 
     def group_settings(self, group: str) -> Mapping[str, str]:
         self._permissions.require(DESCRIBE_GROUP_SETTINGS, group)

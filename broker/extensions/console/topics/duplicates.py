@@ -49,7 +49,7 @@ RUNNING_MAX = 2
 KEPT_MAX = 20
 # How long after its success the page of a duplicate still reports it.
 SHOWN_S = 600.0
-# The size of a batch before compression, unless the topic only accepts smaller ones.
+# How much is written between two checks of the quota, before compression.
 BATCH_BYTES = 512 * 1024
 # The timeout of the client that writes the duplicate, for each request and for its retries.
 WRITE_TIMEOUT_S = 30.0
@@ -176,8 +176,7 @@ class _Duplicate:
             if fetched.aborted is None or outcomes is not None:
                 outcomes = outcomes or await self._outcomes(partition, offset, end)
                 fetched = Fetched(fetched.data, outcomes.uncommitted(offset))
-            bytes_max = min(BATCH_BYTES, self._visitor.view.batch_bytes_max(self._target))
-            part, batches, compression = await asyncio.to_thread(_read, fetched, partition, offset, end, bytes_max)
+            part, batches, compression = await asyncio.to_thread(_read, fetched, partition, offset, end)
             if part.notes:
                 raise _Stopped(f"partition {partition}: {part.notes[0]}")
             for records in batches:
@@ -224,18 +223,16 @@ class _Duplicate:
         return (starts, ends) if len(starts) == len(ends) == len(partitions) else None
 
 
-def _read(
-    fetched: Fetched, partition: int, first: int, end: int, bytes_max: int
-) -> tuple[Part, list[list[Record]], Compression]:
+def _read(fetched: Fetched, partition: int, first: int, end: int) -> tuple[Part, list[list[Record]], Compression]:
     """The batches to write. Call it on a thread: a small response can have a million records."""
     part = find_records(fetched, partition, first, end, Selection())
     records = [found.record for found in part.found if found.transaction is None]
-    return part, list(_batches(records, bytes_max)), _compression(fetched)
+    return part, list(_batches(records)), _compression(fetched)
 
 
-def _batches(records: list[Record], bytes_max: int) -> Iterator[list[Record]]:
+def _batches(records: list[Record]) -> Iterator[list[Record]]:
     start = 0
-    while batch := next_batch(records, start, bytes_max - RECORD_BATCH_HEADER_SIZE):
+    while batch := next_batch(records, start, BATCH_BYTES):
         yield batch
         start += len(batch)
 

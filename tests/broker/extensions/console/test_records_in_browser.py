@@ -220,6 +220,7 @@ def test_leader_changes_during_following_and_during_an_import_lose_nothing(tab):
         tab.click("Send all")
 
         tab.see("The lines are a download")
+        tab.see(" messages to ", within=".fine[role=status]")
         copied, originals = [[(r.value, r.timestamp) for r in cluster.records(each)] for each in ("copy", "orders")]
         assert (len(copied), copied) == (4000, originals)
 
