@@ -42,6 +42,10 @@ class BlockingClient(Client):
             raise ClientError(STOPPED)
         return self._own
 
+    def controller(self) -> Connection:
+        """This node checks the visitor's permissions, and forwards the request."""
+        return self.any()
+
     def interrupt(self) -> None:
         """Abort the request that the worker thread waits for, and make its retries fail. Call it on the event loop."""
         self._is_interrupted = True
