@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
+import msgspec
+
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import check
+from millstream.broker.client.errors import Unreachable, check
 from millstream.broker.client.requests import CONSUMER_REPLICA, DEBUGGING_REPLICA, list_offsets_request
+from millstream.broker.client.segment_reports import SEGMENTS_TAG, SegmentReport
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.committed_offsets import (
     OffsetCommitRequest,
@@ -23,6 +27,7 @@ from millstream.protocol.messages.committed_offsets import (
 from millstream.protocol.messages.list_offsets import (
     EARLIEST,
     LATEST,
+    ListOffsetsPartitionResponse,
     ListOffsetsResponse,
 )
 from millstream.protocol.messages.offset_for_leader_epoch import (
@@ -45,6 +50,7 @@ HAS_MEMBERS = (
     ErrorCode.STALE_MEMBER_EPOCH,
     ErrorCode.NON_EMPTY_GROUP,
 )
+_LEADER_MOVES = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 _END_UNKNOWN = (
     "the new leader does not know the end offset yet. This lasts while the partition has fewer in-sync replicas than "
     "min.insync.replicas: see `millstream cluster health`"
@@ -99,6 +105,68 @@ def end_offsets(
 ) -> dict[TopicPartition, int]:
     """The offset after the last record in each partition that consumers can read."""
     return _offsets_by_time(client, partitions, LATEST, read_committed=read_committed)
+
+
+def available_offsets(
+    client: Client, partitions: Iterable[TopicPartition], timestamp: int
+) -> dict[TopicPartition, int]:
+    """Like `list_offsets`, but leaves out the partitions that have no leader, or whose leader gives no offset."""
+    return {one: each.offset for one, each in _available(client, partitions, timestamp, []).items()}
+
+
+def offset_ranges(client: Client, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, range]:
+    """The offsets that consumers can read, as far as they are available."""
+    starts = available_offsets(client, partitions, EARLIEST)
+    return {one: range(starts[one], end) for one, end in available_offsets(client, starts, LATEST).items()}
+
+
+def segment_reports(client: Client, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, SegmentReport]:
+    """The reports that are available. Apache Kafka sends none."""
+    return {
+        one: msgspec.json.decode(data, type=SegmentReport)
+        for one, each in _available(client, partitions, EARLIEST, [(SEGMENTS_TAG, b"")]).items()
+        if (data := dict(each.unknown_tagged_fields or ()).get(SEGMENTS_TAG))
+    }
+
+
+def _available(
+    client: Client, partitions: Iterable[TopicPartition], timestamp: int, tags: list[tuple[int, bytes]]
+) -> dict[TopicPartition, ListOffsetsPartitionResponse]:
+    """Only a leader that has moved is waited for."""
+    waiting = dict.fromkeys(partitions)
+    found: dict[TopicPartition, ListOffsetsPartitionResponse] = {}
+
+    def ask() -> None:
+        described = client.metadata(sorted({topic for topic, _ in waiting})).topics
+        of_leader: dict[int, list[TopicPartition]] = {}
+        for topic in described:
+            for each in topic.partitions:
+                if each.leader_id >= 0 and (one := (topic.name or "", each.partition_index)) in waiting:
+                    of_leader.setdefault(each.leader_id, []).append(one)
+        moved = []
+        for led in of_leader.values():
+            request = list_offsets_request(led, timestamp, 0)
+            request.unknown_tagged_fields = tags
+            try:
+                response = client.leader(*led[0]).send(request, ListOffsetsResponse)
+            except Unreachable:
+                client.disconnect()
+                continue
+            for answered in response.topics:
+                for result in answered.partitions:
+                    if not result.error_code:
+                        found[answered.name, result.partition_index] = result
+                    elif result.error_code in _LEADER_MOVES:
+                        moved.append((answered.name, result.partition_index))
+        waiting.clear()
+        waiting.update(dict.fromkeys(moved))
+        if moved:
+            raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+
+    with suppress(KafkaError):
+        if waiting:
+            client.retry(ask)
+    return found
 
 
 def replica_ends(client: Client, node_id: int, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 
 from millstream.broker.client.client import Client
@@ -87,6 +87,17 @@ def check_directories(client: Client, expected: Mapping[int, set[str]]) -> None:
         present = [result.log_dir for result in response.results]
         if missing := sorted(directories.difference(present)):
             raise ClientError(f"node {node_id} has its data in {', '.join(present)}, and no directory {missing[0]}")
+
+
+def leader_sizes(client: Client, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+    """The bytes of each partition on the disk of its leader."""
+    found: dict[TopicPartition, int] = {}
+    for connection, led in client.by_leader(partitions):
+        response = connection.send(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse)
+        topics = [topic for result in response.results for topic in result.topics]
+        sizes = {(one.name, each.partition_index): each.partition_size for one in topics for each in one.partitions}
+        found |= {one: sizes[one] for one in led if one in sizes}
+    return found
 
 
 def _describe_log_dirs(client: Client, node_id: int) -> DescribeLogDirsResponse:

@@ -57,7 +57,16 @@ def create_topic(
 
     With -1 partitions or replicas, the broker's default applies, or `assignment` has the replicas of each partition.
     Raises KafkaError if it is refused."""
-    creatable = CreatableTopic(
+    creatable = creatable_topic(topic, partitions, replication_factor, assignment, configs or {})
+    [result] = create_topics(client, [creatable], validate_only=validate_only)
+    check(result.error_code, result.error_message, about=f"topic {topic}")
+    return result
+
+
+def creatable_topic(
+    topic: str, partitions: int, replication_factor: int, assignment: Sequence[list[int]], configs: Mapping[str, str]
+) -> CreatableTopic:
+    return CreatableTopic(
         name=topic,
         num_partitions=partitions,
         replication_factor=replication_factor,
@@ -65,11 +74,8 @@ def create_topic(
             CreatableReplicaAssignment(partition_index=index, broker_ids=nodes)
             for index, nodes in enumerate(assignment)
         ],
-        configs=[CreatableTopicConfig(name=name, value=value) for name, value in (configs or {}).items()],
+        configs=[CreatableTopicConfig(name=name, value=value) for name, value in configs.items()],
     )
-    [result] = create_topics(client, [creatable], validate_only=validate_only)
-    check(result.error_code, result.error_message, about=f"topic {topic}")
-    return result
 
 
 def create_topics(client: Client, topics: list[CreatableTopic], *, validate_only: bool) -> list[CreatableTopicResult]:

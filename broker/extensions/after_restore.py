@@ -19,6 +19,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
 
+from msgspec.structs import replace
+
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.rewinding import rewind_positions
@@ -30,11 +32,14 @@ from millstream.broker.extensions.lifted_retention import UNLIMITED, LiftedReten
 from millstream.broker.extensions.mirrors.changes import request_change
 from millstream.broker.extensions.setup.own_client import OwnClient, OwnConnections
 from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.segment_reports import segment_report
 from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.log import KEEP_OLD_RECORDS, PAUSE_MIRRORS, REWIND_GROUPS, Disk, awaited
 from millstream.broker.metadata import CONSUMER_OFFSETS, RESOURCE_TOPIC, is_internal, recovered_end_offset
 from millstream.broker.network import Address, Dispatcher
+from millstream.broker.operations.retention import RETENTION, RETENTION_BYTES, Limits, kept_offset
 from millstream.broker.partition import Partition
+from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.request import RequestContext, internal_session
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError, TopicPartition
 from millstream.protocol.messages.configs import (
@@ -56,11 +61,10 @@ CLOSED_S_MAX = 30.0
 async def keep_old_records(services: Services, forwarder: Forwarder, disk: Disk, lifted: LiftedRetention) -> None:
     """Call it before retention begins. Raises StorageError, also if the controller refuses a change."""
     path = f"{services.config.data_directory}/{KEEP_OLD_RECORDS}"
-    now_ms = services.clock.now_ms()
     exceeded: dict[str, set[str]] = {}
     for partition in list(services.partitions):
         if partition.log.is_open and not is_internal(partition.topic):
-            found = await awaited(partition.log.without_blocking(partial(_exceeded_limits, partition, now_ms)))
+            found = await awaited(partition.log.without_blocking(partial(_exceeded_limits, partition, services.clock)))
             exceeded.setdefault(partition.topic, set()).update(found)
     image = services.metadata.image
     changes = {
@@ -116,20 +120,15 @@ async def _until_decided(change: Callable[[], Awaitable[object]], problem: str, 
             await asyncio.sleep(RETRY_S)
 
 
-def _exceeded_limits(partition: Partition, now_ms: int) -> list[str]:
-    """The settings by which retention would delete the oldest segment, local or remote."""
-    log, remote = partition.log, partition.whole.remote
-    config, kept_offset = log.config, max(log.log_start_offset, remote.end_offset)
-    local = [each for index, each in enumerate(log.segments) if log.segment_end_offset(index) > kept_offset]
-    sizes = [each.size_bytes for each in remote.segments] + [each.size_bytes for each in local]
-    if not any(sizes) or not config.delete:
-        return []
-    oldest = remote.segments[0] if remote.segments else local[0]
-    is_exceeded = {
-        "retention.ms": 0 <= config.retention_ms < now_ms - oldest.age_timestamp,
-        "retention.bytes": 0 <= config.retention_bytes <= sum(sizes[1:]),
-    }
-    return [name for name in is_exceeded if is_exceeded[name]]
+def _exceeded_limits(partition: Partition, clock: ExpiryClock) -> list[str]:
+    """The settings by which retention would delete a segment, at the latest when the mirrors have sent it."""
+    config, report = partition.log.config, replace(segment_report(partition, clock), unsent_offset=None)
+    limits = {RETENTION: config.retention_ms, RETENTION_BYTES: config.retention_bytes} if config.delete else {}
+    return [
+        name
+        for name, value in limits.items()
+        if kept_offset(report, Limits.of({name: str(value)})) > report.start_offset
+    ]
 
 
 def _without_limits(settings: Mapping[str, str], limits: set[str]) -> dict[str, str]:

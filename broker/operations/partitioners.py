@@ -211,18 +211,6 @@ class TopicKeys:
         return keys
 
 
-def is_filled_and_compacted(client: Client, topic: str) -> bool:
-    """Whether more partitions would leave old values of keys behind for ever. True if that is unknown."""
-    return _is_compacted(client, topic) and is_filled(client, topic)
-
-
-def is_filled(client: Client, topic: str) -> bool:
-    """Whether a topic has records. True if that is unknown."""
-    partitions = [(topic, index) for index in client.partitions(topic)]
-    led = client.with_leader(partitions)
-    return led != partitions or first_offsets(client, led) != end_offsets(client, led)
-
-
 def _is_compacted(client: Client, topic: str) -> bool:
     try:
         found = describe_configs(client, ResourceType.TOPIC, topic, keys=["cleanup.policy"])

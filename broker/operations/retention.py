@@ -1,23 +1,62 @@
-"""Finds records that are older than their topic's retention when they are written or copied.
+"""What retention deletes, by the rule of the brokers in `log/cleaning/retention.py`, with or without tiered storage.
 
-Retention goes by the timestamps of records, and not by their arrival. So it can delete a copy within minutes.
+It deletes whole segments, from the oldest one until one must stay. A segment is as old as its newest record. Its age
+comes from timestamps, and not from the arrival of records. So retention can delete a copy within minutes.
 """
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import first_offsets, offsets_at
+from millstream.broker.client.segment_reports import SegmentReport
 from millstream.protocol import KafkaError
 
-POLICY, RETENTION, TIMESTAMP_TYPE = "cleanup.policy", "retention.ms", "message.timestamp.type"
+POLICY, RETENTION, RETENTION_BYTES = "cleanup.policy", "retention.ms", "retention.bytes"
+TIMESTAMP_TYPE = "message.timestamp.type"
 # Kafka's default. It is assumed if the user may not read the settings.
 DEFAULT_RETENTION_MS = 7 * 24 * 3600 * 1000
 NAMED_MAX = 10
+# Tools write numbers from here on for "no limit".
+UNLIMITED = 2**62
+
+
+class Limits(NamedTuple):
+    """The age and the size beyond which a partition loses segments. Infinite without a limit."""
+
+    age_ms: float
+    size_bytes: float
+
+    @classmethod
+    def of(cls, settings: Mapping[str, str | None]) -> Limits:
+        if "delete" not in (settings.get(POLICY, "delete") or ""):
+            return cls(math.inf, math.inf)
+        return cls(limit_of(settings.get(RETENTION)), limit_of(settings.get(RETENTION_BYTES)))
+
+    def expires(self, age_ms: float) -> bool:
+        return age_ms > self.age_ms
+
+
+def limit_of(text: str | None) -> float:
+    """The value of a valid setting for which -1 means no limit."""
+    return int(text) if text and 0 <= int(text) < UNLIMITED else math.inf
+
+
+def kept_offset(report: SegmentReport, limits: Limits, in_ms: float = 0) -> int:
+    """The first offset that retention leaves in a partition, `in_ms` from now and without further writes."""
+    kept, excess_bytes = report.start_offset, sum(each.size_bytes for each in report.segments) - limits.size_bytes
+    for each in report.segments:
+        is_sent = report.unsent_offset is None or each.end_offset <= report.unsent_offset
+        if not ((is_sent and limits.expires(each.age_ms + in_ms)) or excess_bytes >= each.size_bytes):
+            break
+        kept, excess_bytes = max(kept, each.end_offset), excess_bytes - each.size_bytes
+    return kept
 
 
 class RetentionCheck:
@@ -105,8 +144,7 @@ def _settings(client: Client, topics: Sequence[str]) -> dict[str, dict[str, str]
 
 def kept_from_ms(settings: Mapping[str, str | None], now_ms: int) -> int:
     """The oldest timestamp that retention keeps. 0 if records never expire."""
-    retention, policy = (settings.get(RETENTION) or "").strip(), settings.get(POLICY, "delete") or ""
-    return max(0, now_ms - int(retention)) if retention.isdecimal() and "delete" in policy else 0
+    return int(max(0, now_ms - Limits.of(settings).age_ms))
 
 
 def _now_ms() -> int:

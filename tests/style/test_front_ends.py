@@ -24,15 +24,9 @@ CHANGES = {
 REMAINING = {
     "topics and settings": {
         "broker/extensions/console/cluster/move_limits.py",
-        "broker/extensions/console/topics/settings.py",
-        "broker/extensions/console/topics/topic_actions.py",
-        "broker/extensions/setup/new_topics.py",
         "broker/extensions/setup/removing.py",
-        "broker/extensions/setup/topics.py",
-        "broker/tools/cli/admin/configs.py",
         "broker/tools/cli/groups/pausing.py",
         "broker/tools/cli/partitions/moves.py",
-        "broker/tools/cli/topics/topics.py",
     },
     "groups": {
         "broker/extensions/console/groups/group_actions.py",

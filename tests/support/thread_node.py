@@ -71,6 +71,9 @@ class ThreadNode:
         """Apply `setup.file`, as the process of a node does after its start."""
         self._run(self._node.set_up())
 
+    def apply_retention(self):
+        self._run(self._node._housekeeping.apply_retention())
+
     def stop(self):
         self._running.close()
 

@@ -44,6 +44,12 @@ class GroupOffsets:
             if offset is not None:
                 yield key, offset
 
+    def within(self, stored: Mapping[TopicPartition, range]) -> GroupOffsets:
+        """The same group, without the part of its lag that is before the `stored` offsets."""
+        committed = {key: max(it, stored[key].start) if key in stored else it for key, it in self.committed.items()}
+        unfinished = {key: min(it, len(stored[key])) if key in stored else it for key, it in self.unfinished.items()}
+        return replace(self, committed=committed, unfinished=unfinished)
+
     def lags(self, ends: Mapping[TopicPartition, int]) -> Iterator[tuple[TopicPartition, int]]:
         """Yields each partition with its lag in records. Skips partitions whose end offset is not in `ends`."""
         for key, offset in self.positions():

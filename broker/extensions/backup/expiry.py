@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from millstream.broker.metadata import RESOURCE_BROKER, MetadataImage, is_internal
 from millstream.broker.metadata.node_settings import operators_defaults, settings_of
-from millstream.broker.operations.retention import DEFAULT_RETENTION_MS, POLICY, RETENTION, kept_from_ms
+from millstream.broker.operations.retention import DEFAULT_RETENTION_MS, POLICY, RETENTION, Limits
 
 
 def expiring_topics(image: MetadataImage, node_id: int, oldest_ms: Mapping[str, int], now_ms: int) -> Iterator[str]:
@@ -27,5 +27,5 @@ def expiring_topics(image: MetadataImage, node_id: int, oldest_ms: Mapping[str, 
         remote_logs = (image.remote_logs.get((topic.topic_id, each.partition)) for each in topic.partitions)
         times = [each.segments[0].age_timestamp for each in remote_logs if each is not None and each.segments]
         oldest = min([oldest_ms.get(name, now_ms), *times])
-        if not is_internal(name) and oldest < kept_from_ms({**defaults, **image.log_configs(name)}, now_ms):
+        if not is_internal(name) and Limits.of({**defaults, **image.log_configs(name)}).expires(now_ms - oldest):
             yield name

@@ -9,7 +9,6 @@ from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
 from typing import NamedTuple
 
-from millstream.broker.config.definition import render
 from millstream.broker.extensions.console.access.access import change_quota, change_user, delete_user
 from millstream.broker.extensions.console.access.permissions import change_permission, create_acl, delete_acl
 from millstream.broker.extensions.console.cluster.moves_page import change_limit, move_partitions
@@ -31,10 +30,7 @@ from millstream.broker.extensions.console.topics.topic_actions import (
 )
 from millstream.broker.network.http import HttpError
 from millstream.broker.state_topics import (
-    STATE_OF,
-    WATCHED_SETTINGS,
     StateChange,
-    settings_warning,
     warn_of_change,
 )
 
@@ -68,13 +64,11 @@ async def change(
     groups = pages.groups
     match path:
         case ["topics"]:
-            name = await create_topic(visitor, form)
-            _warn_of_settings(visitor, name, warn)
-            return address("topics", name)
+            return address("topics", await create_topic(visitor, form, warn))
         case ["topics", name, what]:
             return await _change_topic(name, what, form, visitor, pages, warn)
         case ["nodes", node_id, "settings"]:
-            await change_node_setting(visitor, node_id, form, pages.logs, pages.slices)
+            await change_node_setting(visitor, node_id, form)
             return address("nodes", node_id) + "#settings"
         case ["groups", name, "offsets"]:
             group, _ = await groups.find(visitor, name)
@@ -128,12 +122,10 @@ async def _change_topic(
     topic = pages.topic_image(name, visitor)
     match what:
         case "partitions":
-            await add_partitions(visitor, topic, form, pages.logs)
-            warn_of_change(name, StateChange.ADD_PARTITIONS, warn)
+            await add_partitions(visitor, topic, form, warn)
             return address("topics", name) + "#partitions"
         case "settings":
-            await change_topic_setting(visitor, topic, form, pages.logs)
-            _warn_of_settings(visitor, name, warn)
+            await change_topic_setting(visitor, topic, form, warn)
             return address("topics", name) + "#settings"
         case "messages":
             partition, offset = await send_message(visitor, topic, form, warn)
@@ -155,15 +147,6 @@ async def _change_topic(
             warn_of_change(name, StateChange.DELETE_RECORDS, warn)
             return Done(address("topics", name), result)
         case "delete":
-            await delete_topic(visitor, topic, form, pages.logs, pages.groups)
-            warn_of_change(name, StateChange.DELETE, warn)
+            await delete_topic(visitor, topic, form, pages.groups, warn)
             return Done("/topics", f"Deleted the topic {name}.")
     raise HttpError(HTTPStatus.NOT_FOUND, "nothing can be changed here")
-
-
-def _warn_of_settings(visitor: Visitor, topic: str, warn: Callable[[str], None]) -> None:
-    """Warn if the settings of an internal topic lose its state, and the visitor may read them."""
-    if topic in STATE_OF and (settings := visitor.view.topic_settings(topic)):
-        values = {key: render(settings.value(key)) or "" for key in WATCHED_SETTINGS}
-        if warning := settings_warning(topic, values):
-            warn(warning)

@@ -2,7 +2,7 @@
 
 It works with any Kafka-compatible cluster, through `client/`. Nothing of this package is imported without such a file.
 
-    yaml_tree  →  reader  →  description  →  applying  →  topics, new_topics, subjects, first_records, mirrors, access
+    yaml_tree  →  reader  →  description  →  applying  →  topics, subjects, first_records, mirrors, access
                                          →  pruning
 """
 

@@ -57,7 +57,7 @@ def apply_setup(
     registry: str | None = None,
     on_change: Callable[[Change], None] = lambda change: None,
 ) -> Outcome:
-    """Make the cluster as `setup` describes it. Blocks until clients can use the result. Deletes nothing.
+    """Make the cluster as `setup` describes it. Blocks until clients can use the result. Deletes no topic.
 
     `registry` is the URL of the schema registry. `on_change` is called after each change.
     Raises SetupError for a mistake in the set-up, and ClientError or KafkaError if the cluster fails."""

@@ -78,7 +78,8 @@ class Count:
 class Topic:
     """A topic of the set-up.
 
-    Without `partitions` or `replicas`, a new topic gets the broker's default, and an existing one may have any."""
+    Without `partitions` or `replicas`, a new topic gets the broker's default, and an existing one may have any.
+    Only with `accepts_loss` may its settings delete records that it has."""
 
     place: Place
     name: str
@@ -86,6 +87,7 @@ class Topic:
     replicas: Count | None = None
     settings: Mapping[str, Setting] = field(default_factory=dict)
     records: RecordsFile | None = None
+    accepts_loss: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,20 +5,20 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.configs import Alterations, alter_configs, describe_many_configs
+from millstream.broker.client.configs import Alterations, describe_many_configs
 from millstream.broker.client.errors import Unreachable, check
-from millstream.broker.client.topics import add_partitions
 from millstream.broker.config.group_configs import ACCEPTED_GROUP_DEFINITIONS, DEAD_LETTER_QUEUE
 from millstream.broker.config.topic_configs import REMOVED_TOPIC_SETTINGS, TOPIC_DEFINITIONS
-from millstream.broker.extensions.setup.description import Group, Setting, SetupError, Topic, suggestion
-from millstream.broker.extensions.setup.new_topics import NewTopics, settings_of_new
+from millstream.broker.extensions.setup.description import Group, Setting, Setup, SetupError, Topic, suggestion
 from millstream.broker.extensions.setup.plan import Change, Plan, refused_at
-from millstream.broker.operations.partitioners import is_filled, is_filled_and_compacted
+from millstream.broker.operations.settings import SettingsChange, plan_settings
+from millstream.broker.operations.topics import BROKER_DEFAULT, Growth, NewTopic, NewTopics, plan_growth
 from millstream.broker.text import count_text
+from millstream.broker.topic_names import SCHEMAS
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ConfigSource, ConfigType, ResourceType
 from millstream.protocol.messages.configs import DescribeConfigsResourceResult
@@ -51,12 +51,17 @@ class TopicState:
     settings: Mapping[str, str | None]
 
 
+def accepting_loss(setup: Setup) -> Setup:
+    """The same set-up, whose settings may delete records."""
+    return replace(setup, topics={name: replace(topic, accepts_loss=True) for name, topic in setup.topics.items()})
+
+
 def plan_topics(plan: Plan, client: Client, topics: Mapping[str, Topic]) -> dict[str, TopicState]:
     check_collisions(topics)
     existing = _existing(client, list(topics)) if topics else {}
     wanted = [name for name in existing if topics[name].settings or topics[name].records]
     described = describe_many_configs(client, ResourceType.TOPIC, wanted)
-    new = NewTopics(client, [topic for name, topic in topics.items() if name not in existing])
+    new = NewTopics(client, [_new_topic(topic) for name, topic in topics.items() if name not in existing])
     return {
         name: _plan_existing(plan, client, topic, existing[name], described.get(name, {}))
         if name in existing
@@ -84,18 +89,28 @@ def _existing(client: Client, names: Sequence[str]) -> dict[str, MetadataRespons
     return existing
 
 
+def _new_topic(topic: Topic) -> NewTopic:
+    partitions, replicas = (each.number if each else BROKER_DEFAULT for each in (topic.partitions, topic.replicas))
+    return NewTopic(topic.name, partitions, replicas, _settings_of_new(topic))
+
+
+def _settings_of_new(topic: Topic) -> dict[str, str]:
+    # With the broker's default policy, retention would delete the registered schemas.
+    return ({"cleanup.policy": "compact"} if topic.name == SCHEMAS else {}) | _values(topic.settings)
+
+
 def _plan_new(plan: Plan, new: NewTopics, topic: Topic) -> TopicState:
-    settings = settings_of_new(topic)
+    settings = _settings_of_new(topic)
     plan.partition_counts[topic.name] = topic.partitions.number if topic.partitions else 1
     state = TopicState(0, plan.partition_counts[topic.name], settings)
     with _refused(topic, TOPIC_DEFINITIONS), _unless(ErrorCode.TOPIC_ALREADY_EXISTS):
-        result = new.create(topic, validate_only=True)
+        result = new.create(topic.name, validate_only=True)
         defaults = {each.name: each.value for each in result.configs or ()}
         state = TopicState(0, max(state.partitions, result.num_partitions), {**defaults, **settings})
 
     def make() -> bool:
         with _refused(topic, TOPIC_DEFINITIONS), _unless(ErrorCode.TOPIC_ALREADY_EXISTS):
-            new.create(topic, validate_only=False)
+            new.create(topic.name, validate_only=False)
             return True
         return False
 
@@ -117,10 +132,11 @@ def _plan_existing(
             "cannot be removed"
         )
     if wanted > present:
-        add = partial(_add_partitions, client, topic, wanted)
-        add(validate_only=True)
-        if not _would_move_keys(client, topic):
-            plan.add(Change("alter", "topic", topic.name, f"{wanted} partitions (was {present})"), add)
+        policy = _values(topic.settings).get("cleanup.policy")
+        growth = _unless_grown(client, topic, wanted, partial(plan_growth, client, topic.name, wanted, policy=policy))
+        if growth is None or not growth.strands_values:
+            detail = f"{wanted} partitions (was {present})"
+            plan.add(Change("alter", "topic", topic.name, detail), partial(_add_partitions, client, topic, growth))
         else:
             plan.conflicts.append(
                 f"{(topic.partitions or topic).place}: topic {topic.name} has {present} partitions, not {wanted}. More "
@@ -136,32 +152,32 @@ def _plan_existing(
             f"{' or '.join(map(str, sorted(replicas)))}, not {topic.replicas.number}. "
             "`millstream partitions move` changes replicas"
         )
-    _plan_settings(plan, client, topic, described)
-    settings = {name: each.value for name, each in described.items()} | _values(topic.settings)
+    changed = _plan_settings(plan, client, topic, described)
+    settings = {name: each.value for name, each in described.items()} | changed
     return TopicState(present, max(present, wanted), settings)
 
 
-def _would_move_keys(client: Client, topic: Topic) -> bool:
-    """Whether an existing topic has records, and is compacted after the plan."""
-    if (policy := topic.settings.get("cleanup.policy")) is None:
-        return is_filled_and_compacted(client, topic.name)
-    return "compact" in policy.value and is_filled(client, topic.name)
+def _add_partitions(client: Client, topic: Topic, growth: Growth | None) -> bool:
+    def add(growth: Growth) -> Growth:
+        growth.apply(client)
+        return growth
+
+    return growth is not None and _unless_grown(client, topic, growth.count, partial(add, growth)) is not None
 
 
-def _add_partitions(client: Client, topic: Topic, count: int, *, validate_only: bool = False) -> bool:
+def _unless_grown(client: Client, topic: Topic, count: int, request: Callable[[], Growth]) -> Growth | None:
+    """None if the request is refused because another run has added the partitions."""
     with _refused(topic, TOPIC_DEFINITIONS):
         try:
-            add_partitions(client, topic.name, count, validate_only=validate_only)
+            return request()
         except KafkaError as error:
             if error.code is not ErrorCode.INVALID_PARTITIONS:
                 raise
-            # Another run may have added the partitions, so wait for them. If they do not appear, raise the first error.
             try:
                 wait_for_topics(client, {topic.name: count})
             except KafkaError:
                 raise error from None
-            return False
-    return True
+            return None
 
 
 def wait_for_topics(client: Client, topics: Mapping[str, int]) -> None:
@@ -201,8 +217,8 @@ def plan_groups(plan: Plan, client: Client, groups: Mapping[str, Group], topics:
             plan.notes.append(f"{queue.place}: there is no topic {queue.value} yet{suggestion(queue.value, topics)}")
 
 
-def _plan_settings(plan: Plan, client: Client, owner: Topic | Group, described: Described) -> None:
-    """Plan the settings of a topic or group.
+def _plan_settings(plan: Plan, client: Client, owner: Topic | Group, described: Described) -> dict[str, str]:
+    """Plan the settings of a topic or group. Returns those that change.
 
     A value that only equals the broker's default is set, too: the default can change."""
     known: Collection[str]
@@ -218,17 +234,40 @@ def _plan_settings(plan: Plan, client: Client, owner: Topic | Group, described: 
         and (name in described or name not in REMOVED_TOPIC_SETTINGS)
     }
     if not different:
-        return
+        return {}
+    refused = partial(_refused, owner, {*known, *described})
+    with refused():
+        change = plan_settings(client, kind, owner.name, Alterations(set=different))
+    if change.deleting and isinstance(owner, Topic) and owner.accepts_loss:
+        plan.warnings += change.counts
+    elif change.deleting:
+        held = ", ".join(f"{name}={different[name]}" for name in change.deleting)
+        plan.conflicts.append(
+            f"{owner.settings[change.deleting[0]].place}: {held} would delete records of topic {owner.name}. "
+            f"{' '.join(change.counts)} If you accept that, run `millstream apply --accept-loss`"
+        )
+        if (harmless := _harmless_part(client, change)) is None:
+            return {}
+        change, different = harmless, dict(harmless.alterations.set)
 
-    def alter(*, validate_only: bool = False) -> None:
-        with _refused(owner, {*known, *described}):
-            alter_configs(client, kind, owner.name, Alterations(set=different), validate_only=validate_only)
+    def alter() -> None:
+        with refused():
+            change.apply(client)
 
-    alter(validate_only=True)
     details = [
         f"{name}={value}" + (f" (was {own[name].value})" if name in own else "") for name, value in different.items()
     ]
     plan.add(Change("alter", kind.name.lower(), owner.name, ", ".join(details)), alter)
+    return different
+
+
+def _harmless_part(client: Client, change: SettingsChange) -> SettingsChange | None:
+    """None if nothing is left, or if the rest is valid and harmless only together with the deleting settings."""
+    rest = {name: text for name, text in change.alterations.set.items() if name not in change.deleting}
+    with _unless(ErrorCode.INVALID_CONFIG):
+        if rest and not (found := plan_settings(client, change.kind, change.resource, Alterations(set=rest))).deleting:
+            return found
+    return None
 
 
 def _is_equal(present: DescribeConfigsResourceResult, text: str) -> bool:

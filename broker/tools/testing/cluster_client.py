@@ -78,18 +78,9 @@ class ClusterClient:
         """Create a topic: `cluster.create_topic("orders", partitions=3)`. By default it has up to three replicas.
 
         When this returns, every node knows the topic."""
-        from millstream.broker.client import topics
+        from millstream.broker.operations.topics import NewTopic
 
-        texts = setting_texts(configs)
-        self._ask(
-            lambda client: topics.create_topic(
-                client,
-                topic,
-                partitions=partitions,
-                replication_factor=replication_factor,
-                configs=texts,
-            )
-        )
+        self._ask(NewTopic(topic, partitions, replication_factor, setting_texts(configs)).create)
         self._wait_until(
             lambda: self._all_nodes_report(topic, lambda partition: partition.leader_id >= 0),
             f"all nodes know topic {topic}",
@@ -101,9 +92,9 @@ class ClusterClient:
 
     def delete_topic(self, topic: str) -> None:
         """Delete a topic with its records: `cluster.delete_topic("orders")`."""
-        from millstream.broker.client import topics
+        from millstream.broker.operations.topics import deletion
 
-        self._ask(lambda client: topics.delete_topic(client, topic))
+        self._ask(deletion([topic]).apply_all)
 
     def produce(
         self,

@@ -185,7 +185,8 @@ class _CheckedConnection(PeerConnection):
         key, needed, services = request.__schema__.api, permissions_for(request), self._services
         assert key is not None
         if needed is None:
-            assert self._node_id == services.node_id, f"{key.name} has no rule, so no other node may get it"
+            is_forwarded = key is ApiKey.INCREMENTAL_ALTER_CONFIGS  # any node accepts the settings of another one
+            assert is_forwarded or self._node_id == services.node_id, f"{key.name} has no rule for other nodes"
             # This node's own handler checks the visitor's permissions, because it gets the visitor's session.
             own = OwnNode(services, replace(self._session, listener_name=_listener_of_nodes(services)))
             return await own.send(request, response_type, version=version, timeout_ms=timeout_ms)

@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from http import HTTPStatus
 from typing import TypeVar
 
 from millstream.broker.amounts import plain_duration
+from millstream.broker.client.configs import Alterations
 from millstream.broker.extensions.console.cluster.cluster_views import SettingView
-from millstream.broker.extensions.console.confirmation import Form, Unchanged
-from millstream.broker.extensions.console.gateway.visitor import Visitor, check
+from millstream.broker.extensions.console.confirmation import Form, Unchanged, confirm
+from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.extensions.console.operations import effect_of, run_operation
 from millstream.broker.extensions.console.rendering.html import Html, element
 from millstream.broker.extensions.console.rendering.layout import action, fingerprint, labelled, table, text_field
 from millstream.broker.network.http import HttpError
-from millstream.protocol.config_numbers import AlterOperation, ResourceType
-from millstream.protocol.messages.configs import AlterableConfig, AlterConfigsResource, IncrementalAlterConfigsRequest
+from millstream.broker.operations.settings import plan_settings, settings_change
+from millstream.protocol.config_numbers import ResourceType
 
 DEFAULT_BUTTON = "Use the default"
 
@@ -49,12 +52,28 @@ class SettingChange:
             raise Unchanged(f"{self.name} has this value already")
         return after
 
-    async def send(self, visitor: Visitor, *, validate_only: bool = False) -> None:
-        operation = AlterOperation.DELETE if self.value is None else AlterOperation.SET
-        change = AlterableConfig(name=self.name, config_operation=operation, value=self.value)
-        changed = AlterConfigsResource(resource_type=self.kind, resource_name=self.resource, configs=[change])
-        response = await visitor.call(IncrementalAlterConfigsRequest(resources=[changed], validate_only=validate_only))
-        check(response.responses[0])
+    async def send(self, visitor: Visitor, warn: Callable[[str], None] | None = None) -> None:
+        change = settings_change(self.kind, self.resource, self._alterations())
+        await run_operation(visitor, partial(change.apply, warn=warn))
+
+    async def confirm(self, visitor: Visitor, form: Form, place: str, inherited: Mapping[str, str] = {}) -> None:
+        """Raises Unconfirmed unless `form` confirms the losses. `place` says where the setting changes."""
+        plan = await run_operation(
+            visitor,
+            lambda client: plan_settings(client, self.kind, self.resource, self._alterations(), inherited=inherited),
+        )
+        title = f"Change {self.name} {place}" if self.value else f"Use the default of {self.name} {place}"
+        notes = list(plan.notes)
+        if self.kind is ResourceType.BROKER and visitor.view.has_authorizer:
+            notes.append("Topics whose settings you may not see are not listed.")
+        ids = [topic.topic_id.hex() for name in plan.topics if (topic := visitor.view.topic(name))]
+        shown = replace(plan, title=title, notes=notes)
+        confirm(
+            form, effect_of(shown, "Change the setting", basis=[self.value, ids], amount=plan.lost, is_estimate=True)
+        )
+
+    def _alterations(self) -> Alterations:
+        return Alterations(delete=[self.name]) if self.value is None else Alterations(set={self.name: self.value})
 
 
 def settings_section(

@@ -10,8 +10,9 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.extensions.setup import Change, SetupError, apply_setup, plan_setup, read_setup
 from millstream.broker.extensions.setup.pruning import check_own_access, find_extras, prune
+from millstream.broker.extensions.setup.topics import accepting_loss
+from millstream.broker.operations.settings import warn_of_settings
 from millstream.broker.text import with_full_stop
-from millstream.broker.tools.cli.admin.coordinator_warnings import warn_of_settings
 from millstream.broker.tools.cli.options import Json, SchemaRegistry
 from millstream.broker.tools.cli.output import counted, say, show, show_json, warn
 from millstream.broker.tools.cli.records.registry_client import registry_of_test
@@ -28,13 +29,18 @@ def apply(
     prunes: Annotated[
         bool, typer.Option("--prune", help="Delete the ACLs and quotas of the file's users that the file lacks.")
     ] = False,
+    accept_loss: Annotated[
+        bool,
+        typer.Option("--accept-loss", help="Also change settings that delete records, such as a shorter retention."),
+    ] = False,
     schema_registry: SchemaRegistry = None,
     as_json: Json = False,
 ) -> None:
     """Create the topics, settings, schemas, mirrors, users and seed data of a set-up file.
 
     It prints one line for each change, and a second run changes nothing. If a user of the file has ACLs or quotas that
-    the file lacks, it lists them, and the exit code is 3. It never deletes topics or records.
+    the file lacks, it lists them, and the exit code is 3. It never deletes topics. A setting that would delete
+    records stays as it is without --accept-loss, and the exit code is 3, too.
 
     \b
     A set-up file:
@@ -50,7 +56,7 @@ def apply(
       millstream apply setup.yaml --prune
       millstream apply setup.yaml --dry-run --json
     """
-    setup = read_setup(file)
+    setup = accepting_loss(read_setup(file)) if accept_loss else read_setup(file)
     if setup.schemas and not (schema_registry := schema_registry or registry_of_test(client)):
         reason = "schemas need the address of the registry: add --schema-registry URL, such as http://127.0.0.1:8081"
         raise SetupError(next(iter(setup.schemas.values())).place, reason)
@@ -79,7 +85,7 @@ def apply(
                 say(f"Stopped after {counted(len(made), 'change')}. The next run makes the others.")
             raise
         for topic in dict.fromkeys(change.name for change in made if change.kind == "topic"):
-            warn_of_settings(client, topic)
+            warn_of_settings(client, topic, warn)
     for warning in outcome.warnings:
         warn(warning)
     if as_json:

@@ -11,15 +11,15 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.configs import SOURCES, TYPES, Alterations, alter_configs, describe_configs, is_set
+from millstream.broker.client.configs import SOURCES, TYPES, Alterations, describe_configs, is_set
 from millstream.broker.client.errors import check
 from millstream.broker.hosts import host_and_port, parse_host
-from millstream.broker.tools.cli.admin.coordinator_warnings import warn_of_settings
 from millstream.broker.tools.cli.kafka_tools import configs_output
-from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
-from millstream.broker.tools.cli.options import Json, parse_lists, parse_settings
+from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool
+from millstream.broker.tools.cli.options import Json, Yes, parse_lists, parse_settings
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
-from millstream.broker.tools.cli.output import counted, say, show_result, show_rows
+from millstream.broker.tools.cli.output import counted, say, show_result, show_rows, warn
+from millstream.broker.tools.cli.plans import ask_at_terminal
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.configs import (
     ListConfigResourcesRequest,
@@ -155,9 +155,12 @@ def alter(
     validate_only: Annotated[
         bool, typer.Option("--validate-only", help="Only check whether the change is valid.")
     ] = False,
+    yes: Yes = False,
     as_json: Json = False,
 ) -> None:
     """Change settings without a restart. Settings that are not given keep their value.
+
+    It says what a change loses, such as the records of a shorter retention. At a terminal, it asks first.
 
     \b
     Examples:
@@ -167,6 +170,8 @@ def alter(
       millstream configs alter group billing --set consumer.session.timeout.ms=60000
       millstream configs alter logger 1 --set millstream.broker.network=DEBUG
     """
+    from millstream.broker.operations.settings import plan_settings, settings_change
+
     alterations = Alterations(
         set=parse_settings(set_ or [], option="--set"),
         delete=list(dict.fromkeys(delete or [])),
@@ -176,9 +181,12 @@ def alter(
     count = len(alterations.entries())
     if not count:
         raise typer.BadParameter("no change given: use --set, --delete, --append or --subtract")
-    alter_configs(client, _TYPES[kind], name, alterations, validate_only=validate_only)
-    if _TYPES[kind] is ResourceType.TOPIC and not validate_only:
-        warn_of_settings(client, name)
+    wish = _TYPES[kind], name, alterations
+    plan = plan_settings(client, *wish) if validate_only or not current_tool() else settings_change(*wish)
+    if plan.losses and not current_tool():
+        ask_at_terminal(plan, yes=yes or validate_only)
+    if not validate_only:
+        plan.apply(client, warn)
     if imitated_tool() and not validate_only:
         configs_output.show_altered_resource(_TYPES[kind], name)
         return

@@ -11,22 +11,17 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
-from millstream.broker.client.errors import ClientError, UnknownTopic, check
+from millstream.broker.client.errors import ClientError, UnknownTopic
 from millstream.broker.client.offsets import end_offsets, first_offsets, list_offsets
 from millstream.broker.client.reassignments import reassignments
-from millstream.broker.client.topics import add_partitions
-from millstream.broker.client.topics import create_topic as send_create
-from millstream.broker.client.topics import delete_topics as send_delete
-from millstream.broker.operations.partitioners import is_filled_and_compacted
-from millstream.broker.state_topics import STATE_OF, StateChange, warn_of_change
-from millstream.broker.tools.cli.admin.coordinator_warnings import warn_of_settings
+from millstream.broker.operations.plan import Plan
+from millstream.broker.operations.topics import Growth, NewTopic, deletion, growth, plan_deletion, plan_growth, state_in
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool
 from millstream.broker.tools.cli.kafka_tools.topics_output import Moves, show_creation, show_topics
 from millstream.broker.tools.cli.options import (
     Json,
     NamesOnly,
     Yes,
-    confirm,
     did_you_mean,
     named_partitions,
     parse_settings,
@@ -36,6 +31,7 @@ from millstream.broker.tools.cli.options import (
 )
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import raise_all, say, show, show_json, show_result, show_rows, warn
+from millstream.broker.tools.cli.plans import ask_always, ask_at_terminal
 from millstream.broker.tools.cli.topics.filters import PartitionFilter, filter_options
 from millstream.broker.tools.cli.topics.patterns import (
     Matching,
@@ -53,7 +49,6 @@ from millstream.protocol.messages.list_offsets import EARLIEST, EARLIEST_LOCAL, 
 from millstream.protocol.messages.metadata import MetadataResponseTopic
 
 NO_LEADER = -1
-_MIRROR_STATE = re.compile(r"__mirror_late_records|mirror-(offsets|site)\..+\.internal")
 _TIERED_COLUMNS = {"earliest": "EARLIEST", "earliest_local": "EARLIEST LOCAL"}
 
 app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="List, create, describe, alter, empty and delete topics.")
@@ -95,7 +90,7 @@ def list_topics(
         if internal or not topic.is_internal
     ]
     if matching:
-        rows = [row for row in rows if row["topic"] in wanted and (internal or not _state_in(str(row["topic"])))]
+        rows = [row for row in rows if row["topic"] in wanted and (internal or not state_in(str(row["topic"])))]
     if names:
         show(*(str(row["topic"]) for row in rows))
         return
@@ -139,6 +134,8 @@ def create_topic(
       millstream topics create orders --partitions 6 -c retention.ms=7d
       millstream topics create users -c cleanup.policy=compact -c retention.ms=-1
     """
+    from millstream.broker.operations.settings import warn_of_settings
+
     settings = parse_settings(config or [], option="--config")
     assignment = [] if replica_assignment is None else _parse_assignment(replica_assignment)
     if assignment and (partitions, replication_factor) != (-1, -1):
@@ -146,14 +143,8 @@ def create_topic(
     created = False
     if not (if_not_exists and _existing(client, [topic])):
         try:
-            send_create(
-                client,
-                topic,
-                partitions=partitions,
-                replication_factor=replication_factor,
-                assignment=assignment,
-                configs=settings,
-                validate_only=validate_only,
+            NewTopic(topic, partitions, replication_factor, settings, assignment).create(
+                client, validate_only=validate_only
             )
             created = not validate_only
         except KafkaError as error:
@@ -161,7 +152,7 @@ def create_topic(
             if not if_not_exists or error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise
     if created:
-        warn_of_settings(client, topic)
+        warn_of_settings(client, topic, warn)
     if imitated_tool():
         show_creation(topic, created=created)
         return
@@ -336,8 +327,9 @@ def alter_topic(
 ) -> None:
     """Add partitions to a topic. To change its settings, use `millstream configs alter`.
 
-    New records may then go to another partition than older records with the same key. So the command asks for a
-    confirmation if a compacted topic has records. --matching leaves out internal topics and `_schemas`.
+    New records may then go to another partition than older records with the same key. So at a terminal, the command
+    asks if the topic has records. If these are compacted, a script needs --yes, too. --matching leaves out internal
+    topics and `_schemas`.
 
     \b
     Example:
@@ -345,34 +337,35 @@ def alter_topic(
     """
     altered, failures = [], []
     named = None if topic is None else [topic]
-    names = chosen_topics(client, named, matching, internal=False, may_be_none=if_exists, needs_name=_state_in)
-    existing = _existing(client, names)
-    if not yes and not current_tool():
-        _confirm_moving_keys(client, existing, partitions)
-    for name in existing if if_exists else names:
+    names = chosen_topics(client, named, matching, internal=False, may_be_none=if_exists, needs_name=state_in)
+    plans: list[Growth] = []
+    for name in _existing(client, names) if if_exists else names:
         try:
-            add_partitions(client, name, partitions)
+            plans.append(growth(name, partitions) if current_tool() else plan_growth(client, name, partitions))
+        except KafkaError as error:
+            failures.append(error)
+    _confirm_moving_keys([each for each in plans if each.moves_keys], yes=yes)
+    for plan in plans:
+        try:
+            plan.apply(client, warn)
         except KafkaError as error:
             failures.append(error)
             continue
-        warn_of_change(name, StateChange.ADD_PARTITIONS, warn)
-        altered.append({"topic": name, "partitions": partitions})
+        altered.append({"topic": plan.topic, "partitions": partitions})
         if not as_json:
-            say(f"Topic {name} now has {partitions} partitions.")
+            say(f"Topic {plan.topic} now has {partitions} partitions.")
     if as_json and altered:
         show_json(altered if matching else altered[0])
     raise_all(failures)
 
 
-def _confirm_moving_keys(client: Client, topics: list[str], partitions: int) -> None:
-    # Brokers themselves refuse more partitions for an internal topic that is in use.
-    found = [each for each in client.topics(topics) if len(each.partitions) < partitions and not each.is_internal]
-    if names := [each.name for each in found if each.name and is_filled_and_compacted(client, each.name)]:
-        say(
-            f"Keys of {name_some(names)} would move to other partitions. If compaction is on, it then keeps their old "
-            "values for ever, and tombstones do not delete them."
-        )
-        confirm("move keys", otherwise="no partition was added")
+def _confirm_moving_keys(plans: list[Growth], *, yes: bool) -> None:
+    losses = list(dict.fromkeys(loss for each in plans for loss in each.losses))
+    if names := [each.topic for each in plans if each.strands_values]:
+        losses.insert(0, f"Keys of {name_some(names)} would move to other partitions.")
+        ask_always(Plan(title="Add partitions", losses=losses), "move keys", yes=yes)
+    else:
+        ask_at_terminal(Plan(title="Add partitions", losses=losses), yes=yes)
 
 
 @app.command("delete", cls=KafkaCommand)
@@ -386,8 +379,9 @@ def delete_topics(
 ) -> None:
     """Delete topics with all their records.
 
-    Internal topics, `_schemas` and the topics with the progress of mirrors need their names and a confirmation.
-    `millstream topics list --matching` shows what --matching would delete.
+    At a terminal, it asks if they have records. Internal topics, `_schemas` and the topics with the progress of mirrors
+    need their names, and a script needs --yes for them. `millstream topics list --matching` shows what --matching
+    would delete.
 
     A broker that is down meanwhile deletes its copies when it returns.
 
@@ -396,35 +390,27 @@ def delete_topics(
       millstream topics delete orders payments
       millstream topics delete --matching 'test-.*'
     """
-    topics = chosen_topics(client, topics, matching, internal=False, may_be_none=if_exists, needs_name=_state_in)
+    topics = chosen_topics(client, topics, matching, internal=False, may_be_none=if_exists, needs_name=state_in)
     existing = {found.name or "" for found in client.topics(None)}
     wanted = [topic for topic in topics if topic in existing or not if_exists]
-    losses = [f"{topic} stores {_state_in(topic)}" for topic in wanted if topic in existing and _state_in(topic)]
-    if losses and not yes and not current_tool():
-        say(f"{', and '.join(losses)}. This state cannot be restored.")
-        confirm("delete state", otherwise="nothing was deleted")
-    results = send_delete(client, wanted)
-    failures = []
-    for result in results:
-        try:
-            check(result.error_code, result.error_message, about=f"topic {result.name}")
-        except KafkaError as error:
-            question = "" if result.name in existing else did_you_mean(result.name or "", existing)
-            failures.append(KafkaError(error.code, f"{error.message}{question}"))
-    deleted = [result.name for result in results if result.error_code == 0]
-    for name in deleted:
-        warn_of_change(name or "", StateChange.DELETE, warn)
+    plan = deletion(wanted) if current_tool() else plan_deletion(client, wanted)
+    if any(map(state_in, existing.intersection(wanted))):
+        ask_always(plan, "delete state", yes=yes)
+    elif plan.has_records:
+        ask_at_terminal(plan, yes=yes)
+    results = plan.apply(client, warn)
+    deleted = [name for name, error in results.items() if error is None]
+    failures = [
+        KafkaError(error.code, error.message + ("" if name in existing else did_you_mean(name, existing)))
+        for name, error in results.items()
+        if error is not None
+    ]
     show_result(
         {"deleted": deleted},
         f"Deleted: {', '.join(str(name) for name in deleted)}." if deleted else "",
         as_json=as_json,
     )
     raise_all(failures)
-
-
-def _state_in(topic: str) -> str:
-    """What coordinators, the schema registry or mirrors store in a topic. Empty for the topics of users."""
-    return "the progress of mirrors" if _MIRROR_STATE.fullmatch(topic) else STATE_OF.get(topic, "")
 
 
 _NAMED_TIMES = {

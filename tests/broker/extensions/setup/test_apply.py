@@ -14,7 +14,7 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.ports import free_ports
 
 from millstream.broker.client.client import Bootstrap, Client
-from millstream.broker.extensions.setup.new_topics import ASSUMED_PARTITIONS, RECORDS_PER_REQUEST
+from millstream.broker.operations.topics import ASSUMED_PARTITIONS, RECORDS_PER_REQUEST
 from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
@@ -188,7 +188,8 @@ def test_partitions_are_added_unless_compaction_would_keep_old_values(
     records = "records: {file: r.txt, key_separator: ':'}"
     apply(broker, f"topics: {{{topic}: {{partitions: 1, settings: {{cleanup.policy: {before}}}, {records}}}}}")
 
-    said = apply(broker, f"topics: {{{topic}: {{partitions: 2, settings: {{{after}}}}}}}", code=3 if count == 1 else 0)
+    text = f"topics: {{{topic}: {{partitions: 2, settings: {{{after}}}}}}}"
+    said = apply(broker, text, "--accept-loss", code=3 if count == 1 else 0)
 
     assert partitions(broker, topic) == count
     assert ("would move its keys" in said.err) == (count == 1)

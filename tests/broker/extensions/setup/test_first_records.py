@@ -141,7 +141,7 @@ def test_records_that_retention_would_delete_are_refused_only_while_they_are_mis
 
     assert "r.json, line 1: the timestamp is older than the topic's retention" in refused.err
     assert "create topic" in apply(broker, f"{text}    settings: {{retention.ms: -1}}").out
-    assert "alter topic" in apply(broker, f"{text}    settings: {{retention.ms: 7d}}").out
+    assert "alter topic" in apply(broker, f"{text}    settings: {{retention.ms: 7d}}", "--accept-loss").out
 
 
 @pytest.mark.parametrize(("option", "hash_of_producer"), [("", "murmur2"), (", partitioner: librdkafka", "consistent")])

@@ -1,0 +1,187 @@
+"""Creates topics, adds partitions to them, and deletes them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.configs import describe_topics_configs
+from millstream.broker.client.errors import check
+from millstream.broker.client.offsets import offset_ranges
+from millstream.broker.client.topics import add_partitions, creatable_topic, create_topics, delete_topics
+from millstream.broker.operations.plan import Plan
+from millstream.broker.state_topics import POLICY, STATE_OF, StateChange, warn_of_change
+from millstream.broker.text import count_text
+from millstream.broker.topic_names import name_some
+from millstream.protocol import KafkaError, TopicPartition
+from millstream.protocol.messages.topics import CreatableTopic, CreatableTopicResult
+
+# As the number of partitions or replicas, this means the broker's default.
+BROKER_DEFAULT = -1
+# Apache Kafka refuses a request that needs more than 10,000 metadata records: one for each partition and setting.
+RECORDS_PER_REQUEST = 1000
+# What a topic with the broker's number of partitions counts for.
+ASSUMED_PARTITIONS = 20
+_MIRROR_STATE = re.compile(r"__mirror_late_records|mirror-(offsets|site)\..+\.internal")
+
+Warn = Callable[[str], None]
+
+
+@dataclass(frozen=True, slots=True)
+class NewTopic:
+    """`assignment` has the replicas of each partition, in place of the two numbers."""
+
+    name: str
+    partitions: int = BROKER_DEFAULT
+    replicas: int = BROKER_DEFAULT
+    settings: Mapping[str, str] = field(default_factory=dict)
+    assignment: Sequence[list[int]] = ()
+
+    def create(self, client: Client, *, validate_only: bool = False) -> None:
+        """Raises KafkaError if the broker refuses it."""
+        NewTopics(client, [self]).create(self.name, validate_only=validate_only)
+
+
+class NewTopics:
+    """Divides topics into requests. The first call for a topic sends its request, and later calls use the response."""
+
+    def __init__(self, client: Client, topics: Iterable[NewTopic]) -> None:
+        self._client = client
+        self._request_of: dict[str, list[CreatableTopic]] = {}
+        self._results: dict[tuple[str, bool], CreatableTopicResult] = {}
+        request: list[CreatableTopic] = []
+        records = 0
+        for each in topics:
+            needed = (ASSUMED_PARTITIONS if each.partitions < 0 else each.partitions) + len(each.settings)
+            if records + needed > RECORDS_PER_REQUEST:
+                request, records = [], 0
+            request.append(creatable_topic(each.name, each.partitions, each.replicas, each.assignment, each.settings))
+            records += needed
+            self._request_of[each.name] = request
+
+    def create(self, topic: str, *, validate_only: bool) -> CreatableTopicResult:
+        """Raises KafkaError if the broker refuses this topic."""
+        if (topic, validate_only) not in self._results:
+            for each in create_topics(self._client, self._request_of[topic], validate_only=validate_only):
+                self._results[each.name, validate_only] = each
+        result = self._results[topic, validate_only]
+        check(result.error_code, result.error_message, about=f"topic {topic}")
+        return result
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Growth(Plan):
+    """`moves_keys`: the topic has records. `strands_values`: it is also compacted. Both hold if that is unknown.
+
+    Nobody accepts stranded values without saying so, not even a script."""
+
+    topic: str
+    count: int
+    moves_keys: bool = False
+    strands_values: bool = False
+
+    def apply(self, client: Client, warn: Warn | None = None) -> None:
+        add_partitions(client, self.topic, self.count)
+        if warn:
+            warn_of_change(self.topic, StateChange.ADD_PARTITIONS, warn)
+
+
+def growth(topic: str, count: int) -> Growth:
+    """The change without its losses, for a caller that shows none."""
+    return Growth(title=f"Raise {topic} to {count:,} partitions", topic=topic, count=count)
+
+
+def plan_growth(client: Client, topic: str, count: int, *, policy: str | None = None) -> Growth:
+    """Has the change validated. `count` is the new total. `policy` is the topic's next cleanup.policy."""
+    add_partitions(client, topic, count, validate_only=True)
+    partitions = _partitions(client, [topic])
+    ranges = offset_ranges(client, partitions)
+    has_records = len(ranges) < len(partitions) or any(ranges.values())
+    if policy is None:
+        found = describe_topics_configs(client, [topic], keys=[POLICY], refused={}).get(topic, {})
+        policy = found[POLICY].value if POLICY in found else None
+    may_be_compacted = policy is None or "compact" in policy
+    losses = [
+        "Most keys get another partition, so consumers can read their new messages before their earlier ones.",
+        "A consumer with auto.offset.reset=latest skips what a new partition gets before the consumer finds it.",
+        "Partitions cannot be removed.",
+    ]
+    if may_be_compacted:
+        losses.insert(1, "In a compacted topic, the earlier value of such a key stays, even after a tombstone.")
+    if topic in STATE_OF:
+        losses.insert(0, f"The cluster can no longer use {STATE_OF[topic]}.")
+    return Growth(
+        title=f"Raise {topic} from {len(partitions):,} to {count:,} partitions",
+        losses=losses,
+        topic=topic,
+        count=count,
+        moves_keys=has_records,
+        strands_values=has_records and may_be_compacted,
+    )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Deletion(Plan):
+    """`ranges` has the offsets of the partitions whose leaders answer. `has_records` holds if that is unknown."""
+
+    topics: Sequence[str]
+    ranges: Mapping[TopicPartition, range] = field(default_factory=dict)
+    has_records: bool = True
+
+    def apply(self, client: Client, warn: Warn | None = None) -> dict[str, KafkaError | None]:
+        """Returns the refusal of each topic, or None if it is deleted."""
+        results: dict[str, KafkaError | None] = {}
+        for each in delete_topics(client, self.topics):
+            name = each.name or ""
+            try:
+                check(each.error_code, each.error_message, about=f"topic {name}")
+            except KafkaError as error:
+                results[name] = error
+                continue
+            results[name] = None
+            if warn:
+                warn_of_change(name, StateChange.DELETE, warn)
+        return results
+
+    def apply_all(self, client: Client, warn: Warn | None = None) -> None:
+        """Raises the first refusal."""
+        for error in filter(None, self.apply(client, warn).values()):
+            raise error
+
+
+def deletion(topics: Sequence[str]) -> Deletion:
+    """The change without its losses, for a caller that shows none."""
+    return Deletion(title=f"Delete the topic {name_some(topics)}", topics=topics)
+
+
+def plan_deletion(client: Client, topics: Sequence[str]) -> Deletion:
+    """A topic that does not exist loses nothing. `apply` reports it."""
+    partitions = _partitions(client, topics)
+    if not (names := list(dict.fromkeys(topic for topic, _ in partitions))):
+        return Deletion(title=deletion(topics).title, topics=topics, has_records=False)
+    ranges = offset_ranges(client, partitions)
+    offsets, is_complete = sum(map(len, ranges.values())), len(ranges) == len(partitions)
+    amount = f"{offsets:,}" if is_complete else f"at least {offsets:,}" if offsets else "unknown"
+    return Deletion(
+        title=deletion(topics).title,
+        losses=[
+            f"All messages and settings of {name_some(names)} are deleted. Nobody can restore them.",
+            *[f"This loses {state_in(name)}, which the cluster stores in {name}." for name in names if state_in(name)],
+        ],
+        counts=[f"Offsets in {'their' if names[1:] else 'its'} {count_text(len(partitions), 'partition')}: {amount}."],
+        topics=topics,
+        ranges=ranges,
+        has_records=bool(offsets) or not is_complete,
+    )
+
+
+def state_in(topic: str) -> str:
+    """What coordinators, the schema registry or mirrors store in a topic. Empty for the topics of users."""
+    return "the progress of mirrors" if _MIRROR_STATE.fullmatch(topic) else STATE_OF.get(topic, "")
+
+
+def _partitions(client: Client, topics: Sequence[str]) -> list[TopicPartition]:
+    found = client.retry(lambda: client.metadata(topics)).topics if topics else []
+    return [(one.name or "", each.partition_index) for one in found for each in one.partitions]
