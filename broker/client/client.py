@@ -255,6 +255,10 @@ class Client:
         finally:
             self.retrying = outer
 
+    def pause(self) -> None:
+        """Wait before a caller's own next attempt."""
+        time.sleep(RETRY_BACKOFF_S)
+
     def send_to_any(self, request: Request, response_class: type[R], *, max_version: int | None = None) -> R:
         return self.retry(lambda: self.any().send(request, response_class, max_version=max_version))
 

@@ -260,11 +260,15 @@ class Membership:
     """A group member that subscribes to `topics` when it joins.
 
     `heartbeat` and `commit` raise KafkaError with one of REJOIN_CODES when the caller must call `join` again.
+
+    With `alone`, it names an assignor that no other member has. So the coordinator admits only one such member at a
+    time, and `join` raises KafkaError(INCONSISTENT_GROUP_PROTOCOL) for the others.
     """
 
-    def __init__(self, client: Client, group: str, *topics: str) -> None:
+    def __init__(self, client: Client, group: str, *topics: str, alone: bool = False) -> None:
         self._client = client
         self._group = group
+        self._is_alone = alone
         self.topics = list(topics)
         self._generation_id = -1
         self._member_id = ""
@@ -300,8 +304,18 @@ class Membership:
             if self._partition_counts(self._assigned_counts) != self._assigned_counts:
                 raise KafkaError(ErrorCode.REBALANCE_IN_PROGRESS, f"the partitions of group {self._group} have changed")
 
-    def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
-        commit_offsets(self._client, self._group, offsets, generation_id=self._generation_id, member_id=self._member_id)
+    def commit(
+        self, offsets: Mapping[TopicPartition, int], metadata: str = "", retention_ms: int | None = None
+    ) -> None:
+        commit_offsets(
+            self._client,
+            self._group,
+            offsets,
+            generation_id=self._generation_id,
+            member_id=self._member_id,
+            metadata=metadata,
+            retention_ms=retention_ms,
+        )
 
     def leave(self) -> None:
         """Leave the group, so that its partitions are reassigned immediately."""
@@ -316,13 +330,14 @@ class Membership:
     def _join_and_sync(self) -> list[TopicPartition]:
         coordinator = self._client.coordinator(self._group)
         subscription = encode_embedded(ConsumerProtocolSubscription(topics=self.topics), 0)
+        assignor = f"only-{self._member_id}" if self._is_alone else ASSIGNOR
         join = JoinGroupRequest(
             group_id=self._group,
             session_timeout_ms=SESSION_TIMEOUT_MS,
             rebalance_timeout_ms=REBALANCE_TIMEOUT_MS,
             member_id=self._member_id,
             protocol_type=PROTOCOL_TYPE,
-            protocols=[JoinGroupRequestProtocol(name=ASSIGNOR, metadata=subscription)],
+            protocols=[JoinGroupRequestProtocol(name=assignor, metadata=subscription)],
         )
         joined = coordinator.send(join, JoinGroupResponse, extra_wait_s=JOIN_WAIT_S)
         self._member_id = joined.member_id or self._member_id
@@ -334,7 +349,7 @@ class Membership:
             generation_id=self._generation_id,
             member_id=self._member_id,
             protocol_type=PROTOCOL_TYPE,
-            protocol_name=ASSIGNOR,
+            protocol_name=assignor,
             assignments=self._assign(joined.members) if joined.leader == self._member_id else [],
         )
         synced = coordinator.send(sync, SyncGroupResponse, extra_wait_s=JOIN_WAIT_S)

@@ -262,6 +262,8 @@ def delete_offsets(client: Client, group: str, partitions: Mapping[str, list[int
         check(response.error_code, None, about=f"group {group}")
         for topic in response.topics:
             for result in topic.partitions:
-                check(result.error_code, None, about=f"{topic.name}-{result.partition_index} of group {group}")
+                is_read = result.error_code == ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC
+                reason = "the group reads this topic at the moment. Stop its consumers first" if is_read else None
+                check(result.error_code, reason, about=f"{topic.name}-{result.partition_index} of group {group}")
 
     client.retry(delete)

@@ -205,12 +205,7 @@ def found_or_end(found: int, end: int) -> int:
 def within_range(client: Client, offsets: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
     """The same offsets. Those outside their partition are replaced by its first or its end offset."""
     first, end = first_offsets(client, offsets), end_offsets(client, offsets)
-    return {one: nearest_offset(offset, first[one], end[one]) for one, offset in offsets.items()}
-
-
-def nearest_offset(wanted: int, first: int, end: int) -> int:
-    """`wanted`, or the first or the end offset of its partition if it is outside."""
-    return min(max(wanted, first), end)
+    return {one: min(max(offset, first[one]), end[one]) for one, offset in offsets.items()}
 
 
 def _offsets_by_time(

@@ -84,7 +84,11 @@ def read_queue(response: DescribeShareGroupOffsetsResponse) -> Queue:
         for each in topic.partitions:
             check(each.error_code, each.error_message, about=f"{topic.topic_name}-{each.partition_index}")
             found[topic.topic_name, each.partition_index] = _offset(each)
-    return Queue(any(tag == JOBS_TAG for tag, _ in described.unknown_tagged_fields or ()), found)
+    return Queue(is_paused(response), found)
+
+
+def is_paused(response: DescribeShareGroupOffsetsResponse) -> bool:
+    return JOBS_TAG in dict(response.groups[0].unknown_tagged_fields or ())
 
 
 def _offset(partition: DescribeShareGroupOffsetsResponsePartition) -> ShareOffset:

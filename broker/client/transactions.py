@@ -1,4 +1,4 @@
-"""Requests that list, describe and abort transactions (KIP-664)."""
+"""Requests that list, describe and end transactions (KIP-664)."""
 
 from __future__ import annotations
 
@@ -7,8 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import ClientError, check
-from millstream.broker.client.mirrors import mirrored_topics
+from millstream.broker.client.errors import check
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.acls import ANY, DescribeAclsRequest, DescribeAclsResponse
 from millstream.protocol.messages.transaction_states import (
@@ -32,8 +31,6 @@ from millstream.protocol.messages.transactions import (
 )
 
 NO_TRANSACTION = -1
-TRANSACTION_STATE = "__transaction_state"
-HANGING = "Hanging"
 # Only an ACL for all transactional ids matches this one.
 ALL_IDS = "*"
 # The resource type of transactional ids in ACLs.
@@ -75,27 +72,6 @@ class OpenTransaction:
     @property
     def identity(self) -> tuple[str, int, int, int]:
         return self.topic, self.partition, self.producer.producer_id, self.producer.current_txn_start_offset
-
-
-@dataclass(frozen=True, slots=True)
-class BlockingTransaction(OpenTransaction):
-    """An open transaction. Consumers with isolation.level=read_committed cannot read past it.
-
-    `known` is its state at its coordinator. Without one it hangs, unless `doubt` says why that is not certain."""
-
-    known: TransactionState | None
-    doubt: str
-
-    @property
-    def state(self) -> str:
-        return self.known.transaction_state if self.known else "Unknown" if self.doubt else HANGING
-
-    @property
-    def obstacle(self) -> str:
-        """Why it must not be aborted. An abort marker in one partition could split a transaction that is committed."""
-        if self.doubt:
-            return f"it is not known whether the transaction hangs: {self.doubt}"
-        return "" if self.state in (HANGING, "Ongoing") else f"its coordinator is ending the transaction ({self.state})"
 
 
 def list_transactions(
@@ -189,81 +165,7 @@ def may_describe_all_ids(client: Client) -> bool:
     ]
 
 
-def blocking_transactions(
-    client: Client, partitions: list[TopicPartition], *, sees_all_ids: bool
-) -> list[BlockingTransaction]:
-    """The open transactions of partitions, each with what its coordinator knows.
-
-    A coordinator lists a partition from before the first record until after the marker. So a transaction hangs if it
-    is open both before and after no coordinator has listed it. That needs no waiting."""
-    if not (before := open_transactions(client, partitions)):
-        return []
-    coordinators = _coordinators(client)
-    known = _coordinated(client, {one.producer.producer_id for one in before})
-    mirrored = mirrored_topics(client)
-    doubt = ""
-    if not sees_all_ids or coordinators is None or mirrored is None:
-        doubt = f"you may not describe the cluster, {TRANSACTION_STATE} and all transactional ids"
-    elif any(leader < 0 for leader, _ in coordinators) or coordinators != _coordinators(client):
-        doubt = f"a partition of {TRANSACTION_STATE} has no leader, or has just got another one"
-    found, identities = [], {one.identity for one in before}
-    for one in open_transactions(client, sorted({(one.topic, one.partition) for one in before})):
-        if one.identity in identities:
-            state = known.get((one.producer.producer_id, one.topic, one.partition))
-            reason = "it belongs to the source of a mirror" if one.topic in (mirrored or ()) else doubt
-            found.append(BlockingTransaction(one.topic, one.partition, one.producer, state, "" if state else reason))
-    return found
-
-
-def _coordinators(client: Client) -> list[tuple[int, int]] | None:
-    """The leader and its epoch for each partition with the state of transactions. None if the user may not see them."""
-    [topic] = client.retry(lambda: client.metadata([TRANSACTION_STATE])).topics
-    if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-        return None
-    return [
-        (each.leader_id, each.leader_epoch) for each in sorted(topic.partitions, key=lambda one: one.partition_index)
-    ]
-
-
-def _coordinated(client: Client, producer_ids: Iterable[int]) -> dict[tuple[int, str, int], TransactionState]:
-    """The transactions of these producers that coordinators know, by producer id, topic and partition."""
-    known: dict[tuple[int, str, int], TransactionState] = {}
-    for listed in list_transactions(client, producer_ids=producer_ids):
-        try:
-            described = describe_transaction(client, listed.transactional_id)
-        except KafkaError as error:
-            if error.code is not ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:  # deleted since it was listed
-                raise
-            continue
-        known |= {(described.state.producer_id, *one): described.state for one in described.partitions}
-    return known
-
-
-def find_transaction(
-    client: Client, partition: TopicPartition, start_offset: int, *, sees_all_ids: bool
-) -> BlockingTransaction:
-    """The open transaction that starts at `start_offset`. Raises ClientError if there is none."""
-    for found in blocking_transactions(client, [partition], sees_all_ids=sees_all_ids):
-        if found.producer.current_txn_start_offset == start_offset:
-            return found
-    raise ClientError(
-        f"partition {partition[0]}-{partition[1]} has no open transaction that starts at offset {start_offset}"
-    )
-
-
-def abort_transaction(client: Client, found: BlockingTransaction) -> None:
-    """Abort a transaction in all its partitions, through its coordinator. One that hangs only gets a marker here.
-
-    The caller must heed its `obstacle`."""
-    if found.known is not None:
-        client.retry(partial(_fence, client, found.known))
-        return
-    client.retry(partial(_write_abort_marker, client, found))
-    if any(one.identity == found.identity for one in open_transactions(client, [(found.topic, found.partition)])):
-        raise ClientError("the transaction is still open. In the copy of a mirror, only its source can end it")
-
-
-def _fence(client: Client, state: TransactionState) -> None:
+def fence_producer(client: Client, state: TransactionState) -> None:
     """Start a new producer with the transactional id. The coordinator answers after it has aborted the transaction."""
     name = state.transactional_id
     request = InitProducerIdRequest(
@@ -273,7 +175,7 @@ def _fence(client: Client, state: TransactionState) -> None:
     check(response.error_code, None, about=f"transactional id {name}")
 
 
-def _write_abort_marker(client: Client, transaction: OpenTransaction) -> None:
+def write_abort_marker(client: Client, transaction: OpenTransaction) -> None:
     producer, index = transaction.producer, transaction.partition
     marker = WritableTxnMarker(
         producer_id=producer.producer_id,

@@ -23,7 +23,6 @@ from msgspec.structs import replace
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets
-from millstream.broker.client.rewinding import rewind_positions
 from millstream.broker.cluster import ControllerChannel, Forwarder
 from millstream.broker.config.tiering_settings import AS_TOTAL
 from millstream.broker.controller.mirrors import pauses_after_restore
@@ -38,6 +37,7 @@ from millstream.broker.log import KEEP_OLD_RECORDS, PAUSE_MIRRORS, REWIND_GROUPS
 from millstream.broker.metadata import CONSUMER_OFFSETS, RESOURCE_TOPIC, is_internal, recovered_end_offset
 from millstream.broker.network import Address, Dispatcher
 from millstream.broker.operations.retention import RETENTION, RETENTION_BYTES, Limits, kept_offset
+from millstream.broker.operations.rewinding import rewind_positions
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.request import RequestContext, internal_session

@@ -7,13 +7,17 @@ from __future__ import annotations
 
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.request import Deferred, RequestContext
-from millstream.broker.security import READ_GROUP
+from millstream.broker.security import Resource
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.messages.groups import HeartbeatRequest, HeartbeatResponse
+
+PERMISSION = permission_of(ApiKey.HEARTBEAT, Resource.GROUP)
 
 
 def handle(
     services: Services, context: RequestContext, request: HeartbeatRequest
 ) -> HeartbeatResponse | Deferred[HeartbeatResponse]:
-    require(services, context, READ_GROUP, request.group_id)
+    require(services, context, PERMISSION, request.group_id)
     return services.groups.classic.heartbeat(request)

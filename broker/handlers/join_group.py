@@ -9,16 +9,19 @@ from __future__ import annotations
 
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.request import RequestContext
-from millstream.broker.security import READ_GROUP
+from millstream.broker.security import Resource
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.messages.groups import JoinGroupRequest, JoinGroupResponse
 
 REBALANCE_TIMEOUT_MIN_VERSION = 1
 NULL_PROTOCOL_MIN_VERSION = 7
+PERMISSION = permission_of(ApiKey.JOIN_GROUP, Resource.GROUP)
 
 
 async def handle(services: Services, context: RequestContext, request: JoinGroupRequest) -> JoinGroupResponse:
-    denied = check(services, context, READ_GROUP, request.group_id)
+    denied = check(services, context, PERMISSION, request.group_id)
     if context.api_version < REBALANCE_TIMEOUT_MIN_VERSION:
         request.rebalance_timeout_ms = request.session_timeout_ms
     if denied:

@@ -27,6 +27,7 @@ REBALANCING = ("PreparingRebalance", "CompletingRebalance")
 class CauseKind(StrEnum):
     """The kind of a cause. Programs use these names, so they never change."""
 
+    PAUSED = "paused"
     UNKNOWN_TOPIC = "unknown_topic"
     NO_LEADER = "no_leader"
     OPEN_TRANSACTION = "open_transaction"
@@ -82,6 +83,7 @@ class GroupFacts:
     # Topics to which members subscribe, but which do not exist.
     missing_topics: Sequence[str] = ()
     name: str = ""
+    is_paused: bool = False
     # The offset and the age in milliseconds of the next record, for the `stuck_candidates`. Transaction markers and
     # aborted records can lie between the committed offset and that record.
     waiting_records: Mapping[TopicPartition, tuple[int, int]] = field(default_factory=dict)
@@ -152,6 +154,10 @@ def _restarts_ms(rebalances: Sequence[Event]) -> int | None:
 
 def lag_causes(group: GroupFacts) -> list[Cause]:
     """The causes, with those first that stop the group."""
+    if group.is_paused:
+        command = f"millstream groups resume {shlex.quote(group.name)}"
+        paused = Cause(CauseKind.PAUSED, f"The queue is paused, so no worker gets jobs until `{command}`.")
+        return [paused, *_of_partitions(group), *_of_members(group)]
     return [*_of_partitions(group), *_of_stuck(group), *_of_history(group), *_of_members(group)]
 
 

@@ -96,7 +96,7 @@ from millstream.broker.log.segments.indexes import (
     encode_aborted,
 )
 from millstream.broker.log.segments.leader_epochs import LeaderEpochs
-from millstream.broker.log.segments.reading import ReadResult, TimestampOffset, whole_batches
+from millstream.broker.log.segments.reading import ReadResult, TimestampOffset, time_in_batch, whole_batches
 from millstream.broker.log.segments.segment import Damage, Segment, offsets_text
 from millstream.broker.log.segments.segment_check import STEP_BYTES, check_segment, is_damaged_at, sync_damage_markers
 from millstream.broker.log.segments.stored_slices import NEVER_STORED, StoredSlice
@@ -216,6 +216,7 @@ __all__ = [
     "swap_repaired",
     "sync_damage_markers",
     "sync_together",
+    "time_in_batch",
     "until_cached",
     "used_bytes",
     "validate",

@@ -17,13 +17,13 @@ from millstream.broker.client import acls, groups
 from millstream.broker.client.client import Bootstrap, Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.consumer import Progress, consume
-from millstream.broker.client.dead_letters import DeadLetterQueue
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import commit_offsets, committed_offsets, end_offsets
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.records import delete_records
 from millstream.broker.client.share_groups import set_start_offsets
 from millstream.broker.client.transactions import list_transactions
+from millstream.broker.operations.dead_letters import DeadLetterQueue, redriving
 from millstream.broker.security import CLUSTER_NAME, Acl, AclEffect, Operation, PatternType, Resource
 from millstream.broker.security.client import ClientSecurity, login_with
 from millstream.broker.tools.cli.app import run
@@ -230,9 +230,10 @@ def open_queue(client):
 
 
 def redrive(client):
-    queue, letters = open_queue(client)
-    for _, reason in queue.give_back(letters, lambda _: None).refused:
-        raise ClientError(reason)
+    describe_configs(client, ResourceType.GROUP, QUEUE)
+    with redriving(client, QUEUE, LETTERS) as queue:
+        for _, reason in queue.give_back(queue.letters(), lambda _: None).refused:
+            raise ClientError(reason)
 
 
 def compare_failed_jobs(user, admin):

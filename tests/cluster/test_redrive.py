@@ -16,9 +16,9 @@ from support.waiting import wait_until
 import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.connection import Connection
-from millstream.broker.client.dead_letters import DeadLetterQueue
 from millstream.broker.client.errors import TimedOut
 from millstream.broker.client.share_groups import set_start_offsets
+from millstream.broker.operations.dead_letters import DeadLetterQueue, redriving
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.list_offsets import LATEST, ListOffsetsRequest
@@ -99,8 +99,7 @@ def test_letter_that_waits_for_a_replica_is_not_written_again(monkeypatch: pytes
         monkeypatch.setattr(Connection, "start", with_slow_replica)
         for timeout_s in (2.0, 30.0):
             client = Client(Bootstrap(parse_addresses(servers[leader - 1]), timeout_s))
-            with nullcontext() if was_paused else pytest.raises(TimedOut):
-                letters = DeadLetterQueue(client, GROUP, QUEUE)
+            with nullcontext() if was_paused else pytest.raises(TimedOut), redriving(client, GROUP, QUEUE) as letters:
                 assert letters.give_back(letters.letters(), lambda count: None).refused == []
             client.close()
 
@@ -123,8 +122,8 @@ def test_job_with_two_letters_is_given_back_once() -> None:
             dead = build_batch([Record(at, DEAD_MS, None, None, headers(offset)) for at, offset in enumerate(offsets)])
             assert raw.produce(QUEUE, dead).error_code == ErrorCode.NONE
 
-            letters = DeadLetterQueue(client, GROUP, QUEUE)
-            assert letters.give_back(letters.letters(), lambda count: None).returned == len(offsets)
+            with redriving(client, GROUP, QUEUE) as letters:
+                assert letters.give_back(letters.letters(), lambda count: None).returned == len(offsets)
             returned = records_of(raw.fetch(TOPIC, 3).records or b"")
         assert [each.value for each in returned] == [b"the same", b"the same", b"other"]
         assert list(DeadLetterQueue(client, GROUP, QUEUE).letters()) == []

@@ -18,22 +18,14 @@ CHANGES = {
     "moves": "AlterPartitionReassignmentsRequest ElectLeadersRequest UnregisterBrokerRequest reassign elect_leaders",
     "access": """CreateAclsRequest DeleteAclsRequest AlterClientQuotasRequest AlterUserScramCredentialsRequest
         create_request create_acls delete_acls alter_quotas alter_user""",
-    "transactions": "InitProducerIdRequest WriteTxnMarkersRequest abort_transaction",
+    "transactions": "InitProducerIdRequest WriteTxnMarkersRequest fence_producer write_abort_marker",
 }
 # The files that do not use an operation yet. Add none.
 REMAINING = {
     "topics and settings": {
         "broker/extensions/console/cluster/move_limits.py",
         "broker/extensions/setup/removing.py",
-        "broker/tools/cli/groups/pausing.py",
         "broker/tools/cli/partitions/moves.py",
-    },
-    "groups": {
-        "broker/extensions/console/groups/group_actions.py",
-        "broker/extensions/console/groups/share_offsets.py",
-        "broker/tools/cli/groups/groups.py",
-        "broker/tools/cli/groups/reset_offsets.py",
-        "broker/tools/testing/cluster_client.py",
     },
     "moves": {
         "broker/extensions/console/cluster/moves_page.py",
@@ -53,9 +45,7 @@ REMAINING = {
         "broker/tools/cli/admin/users.py",
     },
     "transactions": {
-        "broker/extensions/console/blocking_transactions.py",
         "broker/extensions/setup/removing.py",
-        "broker/tools/cli/admin/transactions.py",
     },
 }
 

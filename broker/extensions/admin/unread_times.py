@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.end_offsets import CONSUMER, TIMEOUT_MS, Connect
+from millstream.broker.log import time_in_batch
 from millstream.broker.metadata import NO_LEADER, MetadataImage
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import Partition
@@ -56,7 +58,9 @@ class UnreadTimes:
                     batches_left -= 1
                     bytes_left -= len(records)
                     if len(records) >= RECORD_BATCH_HEADER_SIZE:
-                        times[position] = peek_batch_header(records).first_timestamp
+                        times[position] = time_in_batch(
+                            peek_batch_header(records), position[1], partial(bytes, records)
+                        )
             except PeerUnreachable as error:
                 logger.info("the lag in seconds of partitions that broker %d leads is unknown: %s", leader, error)
             finally:

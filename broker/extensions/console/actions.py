@@ -72,7 +72,7 @@ async def change(
             return address("nodes", node_id) + "#settings"
         case ["groups", name, "offsets"]:
             group, _ = await groups.find(visitor, name)
-            await reset(visitor, group, form)
+            await reset(visitor, group, form, warn)
             return address("groups", name)
         case ["groups", name, "pause"]:
             await pause_queue(visitor, name, form)

@@ -10,20 +10,13 @@ from http import HTTPStatus
 from typing import TypeVar
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.transactions import (
-    ALL_IDS,
-    HANGING,
-    BlockingTransaction,
-    abort_transaction,
-    blocking_transactions,
-    find_transaction,
-)
+from millstream.broker.client.transactions import ALL_IDS
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.extensions.console.confirmation import Effect, Form, confirm, is_from_page
+from millstream.broker.extensions.console.confirmation import Form, confirm, is_from_page
 from millstream.broker.extensions.console.gateway.nodes import TIMEOUT_S, ask_nodes
 from millstream.broker.extensions.console.gateway.partition_logs import REQUESTED_MAX
 from millstream.broker.extensions.console.gateway.visitor import Visitor
-from millstream.broker.extensions.console.operations import run_operation
+from millstream.broker.extensions.console.operations import effect_of, run_operation
 from millstream.broker.extensions.console.parameters import whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
@@ -40,6 +33,7 @@ from millstream.broker.handler_support.end_offsets import list_offsets
 from millstream.broker.metadata import NO_LEADER, name_partitions
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
+from millstream.broker.operations.transactions import HANGING, BlockingTransaction, blocking_transactions, plan_abort
 from millstream.broker.security import DESCRIBE_CLUSTER, DESCRIBE_TRANSACTIONAL_ID, READ_TOPIC, Resource
 from millstream.broker.text import count_text
 from millstream.protocol import TopicPartition
@@ -114,17 +108,15 @@ class BlockingTransactions:
         if topic is None or index is None or offset is None or index >= len(topic.partitions):
             raise HttpError(HTTPStatus.BAD_REQUEST, "name a topic, one of its partitions, and the start_offset")
         find = partial(
-            find_transaction,
+            plan_abort,
             partition=(topic.name, index),
             start_offset=offset,
             sees_all_ids=await _sees_all_ids(visitor),
         )
-        found = await self._run(visitor, find, TIMEOUT_S)
-        if found.obstacle:
-            raise HttpError(HTTPStatus.CONFLICT, f"nothing was aborted, because {found.obstacle}")
+        plan = await self._run(visitor, find, TIMEOUT_S)
         if is_from_page(form):
-            confirm(form, _abort_effect(found))
-        await self._run(visitor, partial(abort_transaction, found=found), ABORT_TIMEOUT_S)
+            confirm(form, effect_of(plan, "Abort", basis=plan.found.identity))
+        await self._run(visitor, plan.apply, ABORT_TIMEOUT_S)
 
     async def _run(self, visitor: Visitor, work: Callable[[Client], T], timeout_s: float) -> T:
         async with self._running:
@@ -177,17 +169,6 @@ def _view(found: BlockingTransaction, end_offset: int) -> BlockingView:
         state=found.state,
         obstacle=found.obstacle,
     )
-
-
-def _abort_effect(found: BlockingTransaction) -> Effect:
-    place = f"offset {found.producer.current_txn_start_offset:,} of {found.topic}-{found.partition}"
-    losses = [f"Consumers with read_committed never get its messages, which begin at {place}."]
-    counts = ["No coordinator knows the transaction. If it hangs in other partitions, abort it there, too."]
-    if found.known is not None:
-        losses.append(f"Its producer {found.known.transactional_id} is fenced, and must be started again.")
-        partitions = [(topic.topic, index) for topic in found.known.topics for index in topic.partitions]
-        counts = [f"It is aborted in all its partitions: {_names(partitions)}."]
-    return Effect(title="Abort the transaction", button="Abort", losses=losses, basis=found.identity, counts=counts)
 
 
 def blocking_section(view: BlockingList, *, can_change: bool) -> Html:

@@ -25,8 +25,13 @@ from millstream.broker.extensions.console.connect.connect_pages import connect_p
 from millstream.broker.extensions.console.gateway.gateway import Gateway
 from millstream.broker.extensions.console.gateway.totals import Overview
 from millstream.broker.extensions.console.gateway.visitor import Visitor
-from millstream.broker.extensions.console.groups.group_actions import Target, plan_reset
-from millstream.broker.extensions.console.groups.group_pages import TARGETS, group_page, groups_page, reset_page
+from millstream.broker.extensions.console.groups.group_actions import TARGETS, preview_reset
+from millstream.broker.extensions.console.groups.group_pages import (
+    group_page,
+    groups_page,
+    refused_reset_page,
+    reset_page,
+)
 from millstream.broker.extensions.console.groups.group_views import GroupReader, HighestLags
 from millstream.broker.extensions.console.groups.queue_page import Redriver, queue_page, queue_view
 from millstream.broker.extensions.console.messages.line_sending import LineSender
@@ -49,13 +54,12 @@ from millstream.broker.extensions.console.mirror_pages import (
 from millstream.broker.extensions.console.parameters import (
     Parameters,
     message_query,
-    milliseconds,
     topic_query,
     unused_field,
     whole_number,
 )
 from millstream.broker.extensions.console.rendering.html import Html
-from millstream.broker.extensions.console.rendering.layout import as_sentence, error_page
+from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.extensions.console.schemas.schemas_page import schemas_page, subject_list
 from millstream.broker.extensions.console.schemas.subject_page import subject_page, subject_versions
 from millstream.broker.extensions.console.search import search, search_page
@@ -360,17 +364,16 @@ class Pages:
 
     async def _reset(self, name: str, query: Parameters, visitor: Visitor) -> Found:
         group, _ = await self.groups.find(visitor, name)
-        target = next((each for each in Target if each == query.get("to")), None)
-        if target is None:
-            raise HttpError(HTTPStatus.BAD_REQUEST, f"to must be one of {', '.join(Target)}")
-        number = milliseconds(query, "time") if target is Target.TIME else whole_number(query, "offset")
-        if number is None and target in (Target.TIME, Target.OFFSET):
-            raise HttpError(HTTPStatus.BAD_REQUEST, f"{target} is missing")
-        topics = [query["topic"]] if query.get("topic") else sorted({each.topic for each in group.partitions})
-        plan = await plan_reset(visitor, group, topics, target, number or 0)
-        if reason := unused_field(query, "to", target, TARGETS):
-            # The user filled in a time or offset that the chosen target ignores. A browser gets an error page, so that
-            # the user corrects the form. A script may always send all fields, so JSON gets the plan with a note.
-            plan.notes.append(as_sentence(reason))
-            return Found([plan], partial(error_page, reason, ("groups", name, "reset"), HTTPStatus.BAD_REQUEST))
-        return Found([plan], partial(reset_page, plan, group))
+        refused = partial(refused_reset_page, group, query)
+        try:
+            preview = await preview_reset(visitor, group, query)
+        except HttpError as error:
+            if error.status is not HTTPStatus.BAD_REQUEST:
+                raise
+            return Found([], partial(refused, str(error)), error)
+        if reason := unused_field(query, "to", query["to"], TARGETS):
+            # The user filled in a time or offset that the chosen target ignores. A browser gets the form again, so that
+            # the user corrects it. A script may always send all fields, so JSON gets the plan with a note.
+            preview.notes.append(as_sentence(reason))
+            return Found([preview.view()], partial(refused, reason))
+        return Found([preview.view()], partial(reset_page, preview, group, query))

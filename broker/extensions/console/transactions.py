@@ -115,11 +115,17 @@ def transactions_page(view: TransactionList, blocking: BlockingList, text: str, 
     return page(
         "Transactions",
         element("h1", "Transactions"),
-        element("div", blocking_section(blocking, can_change=can_change), id="live", data_refresh=REFRESH_S),
-        element("h2", "Transactional ids"),
         element("form", filter_field(text, "Filter transactional ids"), class_="bar", role="search", data_live=True),
         found_line(len(view.transactions), len(view.transactions), "transactional id", view.notes),
-        element("div", problems(view.notes), content, id="results"),
+        element(
+            "div",
+            blocking_section(blocking, can_change=can_change),
+            element("h2", "Transactional ids"),
+            problems(view.notes),
+            content,
+            id="results",
+            data_refresh=REFRESH_S,
+        ),
         section="transactions",
     )
 

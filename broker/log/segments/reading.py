@@ -9,7 +9,10 @@ A slice ends before a damage that is known (segment_check.py), and before a dama
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from struct import Struct
 from typing import Protocol
 
@@ -20,12 +23,14 @@ from millstream.broker.log.segments.segment_check import CheckedLog
 from millstream.broker.log.segments.stored_slices import SliceCheck, StoredSlice
 from millstream.broker.log.segments.validation import stored_outlines
 from millstream.protocol.errors import KafkaError
-from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, Outline, peek_batch_header
+from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, Buffer, Outline, peek_batch_header
 from millstream.wal import CorruptionError
 
 # How many bytes after an offset index entry are read to find the last whole batch of a response that is sent from the
 # file. This covers one index interval and the next batch header.
 BEHIND_ENTRY_BYTES = 8 * 1024
+# The lag in time is exact in batches of so many records. In larger ones, it may be this much too high.
+DECODED_RECORDS_MAX, SAME_TIME_MS = 100, 1000
 
 _WALK = Struct(">qi4xb6xi")  # fields of a batch header: base offset, length, magic, last offset delta
 _unpack_walk = _WALK.unpack_from
@@ -255,13 +260,29 @@ def offset_for_timestamp(
 
 
 def timestamp_at(segments: LogSegments, offset: int) -> int | None:
-    """The time of the first batch that ends at or after `offset`. None if there is none."""
+    """The time of the first record at or after `offset`. None if there is none."""
     for index in range(segments.index_of(offset), len(segments)):
         segment = segments[index]
         found = segment.find_batch(offset) if segment.size_bytes else None
         if found is not None:
-            return found[1].first_timestamp
+            return time_in_batch(found[1], offset, partial(segment.read_verified, *found))
     return None
+
+
+def time_in_batch(header: BatchHeader, offset: int, read: Callable[[], Buffer]) -> int:
+    """The time of a batch's first record at or after `offset`.
+
+    A large batch is not read if its records are at most `SAME_TIME_MS` newer than its first one."""
+    if header.is_log_append_time:
+        return header.max_timestamp
+    is_close = (
+        header.record_count > DECODED_RECORDS_MAX and header.max_timestamp - header.first_timestamp <= SAME_TIME_MS
+    )
+    if offset <= header.base_offset or is_close:
+        return header.first_timestamp
+    with suppress(KafkaError):
+        return next((each[1] for each in stored_outlines(read(), header) if each[0] >= offset), header.max_timestamp)
+    return header.first_timestamp
 
 
 def _first_at_or_after(log: CheckedLog, segment: Segment, timestamp: int, start_offset: int) -> TimestampOffset | None:

@@ -240,16 +240,12 @@ class ClusterClient:
         """Remove members from a consumer group, as if their sessions had expired: `cluster.expire_session("billing")`.
 
         Without `client_id`: all members."""
-        from millstream.broker.client.groups import describe_group, remove_members
+        from millstream.broker.operations.groups import plan_member_removal
 
-        members = [
-            member
-            for member in self._ask(lambda client: describe_group(client, group)).members
-            if client_id in (None, member.client_id)
-        ]
-        if not members:
+        plan = self._ask(lambda client: plan_member_removal(client, group, client_id))
+        if not plan.members:
             raise ClusterError(f"group {group} has no such member")
-        self._ask(lambda client: remove_members(client, group, members))
+        self._ask(plan.apply)
 
     def _ask(self, action: Callable[[Client], T]) -> T:
         from millstream.broker.client.client import Bootstrap, Client, parse_addresses

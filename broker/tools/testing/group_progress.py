@@ -9,7 +9,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.groups import GroupDescription, describe_group, list_groups
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
-from millstream.broker.client.share_groups import share_offsets
+from millstream.broker.client.share_groups import describe_queue, share_offsets
 from millstream.broker.health.groups import REBALANCING, start_text
 from millstream.broker.tools.cli.groups.lag_causes import explain
 from millstream.broker.tools.cli.options import did_you_mean
@@ -49,7 +49,10 @@ def why_not_at_end(client: Client, group: str, topics: Sequence[str]) -> str:
         return advice + missing_topic(client, lag.unknown_topics[0])
     places = [_place(key, lag.positions[key], end) for key, end in lag.unread.items()]
     found = name_some(places) or ("it has no lag so far" if lag.positions else "it has no partitions and no offsets")
-    causes = [each.text for each in explain(client, lag.group, lag.positions, list(lag.unread)).causes]
+    is_paused = lag.group.protocol_type == SHARE_PROTOCOL and describe_queue(client, group).is_paused
+    causes = [
+        each.text for each in explain(client, lag.group, lag.positions, list(lag.unread), is_paused=is_paused).causes
+    ]
     if lag.unread and not causes:
         causes.append("Its members have not finished these records, or have not committed them.")
     if any(lag.positions[key] is None for key in lag.unread):

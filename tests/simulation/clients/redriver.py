@@ -14,11 +14,12 @@ from typing import Any, NamedTuple, TypeVar
 from millstream.broker.client.client import Bootstrap
 from millstream.broker.client.client import Client as ProductClient
 from millstream.broker.client.connection import Connection as ProductConnection
-from millstream.broker.client.dead_letters import DeadLetterQueue
 from millstream.broker.client.errors import ClientError, TimedOut, Unreachable
+from millstream.broker.operations.dead_letters import redriving
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import RESPONSES
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest
+from millstream.protocol.messages.groups import LeaveGroupRequest
 from millstream.protocol.messages.produce import ProduceRequest
 from millstream.protocol.records import build_batch, read_batch_header, read_records
 from simulation.clients.client import REQUEST_TIMEOUT_S, Client
@@ -78,8 +79,8 @@ class Redriver(Client):
 
         def run_program() -> None:
             try:
-                letters = DeadLetterQueue(_ProgramClient(self._bootstrap, ask), self.group, QUEUE)
-                letters.give_back(letters.letters(), lambda count: None)
+                with redriving(_ProgramClient(self._bootstrap, ask), self.group, QUEUE) as letters:
+                    letters.give_back(letters.letters(), lambda count: None)
             except (ClientError, KafkaError, Killed):
                 asked.put(None)  # The next run continues.
             except BaseException as error:  # noqa: BLE001 - raised below
@@ -92,12 +93,13 @@ class Redriver(Client):
             while (request := asked.get()) is not None:
                 if isinstance(request, BaseException):
                     raise request
-                is_write = isinstance(request.request, ProduceRequest | OffsetCommitRequest)
+                is_write = isinstance(request.request, ProduceRequest | OffsetCommitRequest | LeaveGroupRequest)
                 is_killed = is_write and not self.is_stopping and self.rng.random() < KILLED_SHARE
                 answer = None if is_killed and self.rng.random() < 0.5 else await self._answer(request)
                 answers.put(Killed() if is_killed else answer)
         finally:
             answers.put(Killed())
+            answers.put(Killed())  # for its attempt to leave the group
 
     async def _answer(self, asked: Asked) -> Any:
         if asked.request is None:
@@ -147,6 +149,9 @@ class _ProgramClient(ProductClient):
     def _connect(self, address: Address) -> ProductConnection:
         return self._connections.setdefault(address, _ProgramConnection(address, self._ask))
 
+    def pause(self) -> None:
+        self._ask(Asked(("", 0)))
+
     def retry(self, action: Callable[[], T], *, interval_s: float = 0.0) -> T:
         """Like the original, with the time of the simulation."""
         for _ in range(ATTEMPTS_MAX):
@@ -160,7 +165,7 @@ class _ProgramClient(ProductClient):
                 self._leaders.clear()
                 if not error.code.retriable:
                     raise
-            self._ask(Asked(("", 0)))
+            self.pause()
         return action()
 
 

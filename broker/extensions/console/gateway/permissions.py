@@ -122,6 +122,13 @@ def _named_in_group_request(request: Request) -> Named | None:
             return {Resource.GROUP: request.group_ids}
         case committed_offsets.OffsetFetchRequest(group_id="") | share_groups.DescribeShareGroupOffsetsRequest():
             return {Resource.GROUP: [each.group_id for each in request.groups]}
+        case (
+            groups.JoinGroupRequest()
+            | groups.SyncGroupRequest()
+            | groups.HeartbeatRequest()
+            | groups.LeaveGroupRequest()
+        ):
+            return {Resource.GROUP: [request.group_id]}
         case groups.DeleteGroupsRequest():
             return {Resource.GROUP: request.groups_names}
         case committed_offsets.OffsetCommitRequest() | committed_offsets.OffsetDeleteRequest():

@@ -218,4 +218,6 @@ def check(result: Any) -> None:
 def refusal(code: int, message: str | None) -> HttpError:
     error = ErrorCode(code)
     status = HTTPStatus.FORBIDDEN if error.name.endswith("AUTHORIZATION_FAILED") else HTTPStatus.BAD_REQUEST
+    if error is ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC:
+        status = HTTPStatus.CONFLICT
     return HttpError(status, message or error.name.lower().replace("_", " "))

@@ -52,6 +52,8 @@ async def group_causes(
     lagging_ends: Mapping[TopicPartition, int],
     current_positions: Callable[[], Awaitable[Mapping[TopicPartition, int]]],
     notes: list[str],
+    *,
+    is_paused: bool,
 ) -> GroupCauses:
     """Find the causes. Adds to `notes` what is missing.
 
@@ -92,6 +94,7 @@ async def group_causes(
             name for name in group.subscribed if visitor.may(DESCRIBE_TOPIC, name) and visitor.view.topic(name) is None
         ),
         name=name,
+        is_paused=is_paused,
     )
     waiting = {key: at for key, at in stuck_candidates(facts, positions).items() if visitor.may(READ_TOPIC, key[0])}
     if waiting:

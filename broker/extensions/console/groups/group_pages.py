@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from heapq import nlargest
 
 from millstream.broker.extensions.console.confirmation import preview_page
 from millstream.broker.extensions.console.groups.group_actions import (
     ROWS_MAX,
-    ResetPlan,
-    Target,
+    TARGETS,
+    ResetPreview,
     reset_effect,
     rest_line,
 )
@@ -32,11 +32,13 @@ from millstream.broker.extensions.console.rendering.layout import (
     NONE,
     REFRESH_S,
     action,
+    as_sentence,
     deletion,
     duration,
     fact_list,
     filter_field,
     found_line,
+    inner_page,
     labelled,
     nothing,
     number,
@@ -51,12 +53,6 @@ from millstream.broker.extensions.console.rendering.times import time_field
 from millstream.broker.health.groups import start_text
 from millstream.protocol.messages.groups import SHARE_PROTOCOL, STREAMS_PROTOCOL
 
-TARGETS = {
-    Target.EARLIEST: "At the first message",
-    Target.LATEST: "At the end: only new messages",
-    Target.TIME: "At a time",
-    Target.OFFSET: "At an offset",
-}
 # What a page says about groups that are not consumer groups.
 GROUP_TYPES = {
     SHARE_PROTOCOL: join("Share group", element("small", "its members share partitions")),
@@ -166,7 +162,7 @@ def group_page(
                 if group.members
                 else element("p", "No consumer is connected.", class_="empty"),
             ),
-            _rebalances(causes),
+            None if group.paused else _rebalances(causes),
             id="live",
             data_refresh=REFRESH_S,
         ),
@@ -233,21 +229,7 @@ def _members_table(members: Sequence[MemberView]) -> Html:
 
 def _changes(group: GroupView) -> Iterable[Html]:
     topics = sorted({each.topic for each in group.partitions})
-    yield element(
-        "details",
-        element("summary", "Change the offsets"),
-        element(
-            "form",
-            labelled("Topic", select("topic", [("", "All"), *((topic, topic) for topic in topics)], "")),
-            labelled("Continue", select("to", [(target.value, text) for target, text in TARGETS.items()], "")),
-            time_field("Time"),
-            labelled("Offset", number_field("offset")),
-            element("button", "Preview"),
-            action=address("groups", group.group, "reset"),
-            class_="fields",
-        ),
-        class_="action",
-    )
+    yield element("details", element("summary", "Change the offsets"), _reset_form(group, {}), class_="action")
     if topics:
         yield action(
             "Forget a topic",
@@ -258,18 +240,37 @@ def _changes(group: GroupView) -> Iterable[Html]:
     yield deletion(f"Delete {group.group}", address("groups", group.group, "delete"))
 
 
-def reset_page(plan: ResetPlan, group: GroupView) -> Html:
-    """The preview of new offsets."""
+def _reset_form(group: GroupView, typed: Mapping[str, str]) -> Html:
+    topics = sorted({each.topic for each in group.partitions}.union(filter(None, [typed.get("topic")])))
+    return element(
+        "form",
+        labelled("Topic", select("topic", [("", "All"), *((each, each) for each in topics)], typed.get("topic", ""))),
+        labelled("Continue", select("to", [(rule.value, text) for rule, text in TARGETS.items()], typed.get("to", ""))),
+        time_field("Time", typed.get("time", "")),
+        labelled("Offset", number_field("offset", value=typed.get("offset"))),
+        element("button", "Preview"),
+        action=address("groups", group.group, "reset"),
+        class_="fields",
+    )
+
+
+def refused_reset_page(group: GroupView, typed: Mapping[str, str], reason: str) -> Html:
+    """The form again, with the values that were `typed`."""
+    title = f"Change the offsets of {group.group}"
+    content = element("section", element("h1", title), problems([as_sentence(reason)]), _reset_form(group, typed))
+    return inner_page(title, content, address("groups", group.group))
+
+
+def reset_page(preview: ResetPreview, group: GroupView, typed: Mapping[str, str]) -> Html:
+    """The preview of new offsets. While members prevent the reset, the form stays for a later attempt."""
     offsets: dict[str, dict[int, int]] = {}
-    for each in plan.offsets:
+    for each in preview.plan.offsets:
         offsets.setdefault(each.topic, {})[each.partition] = each.after
-    effect, back = reset_effect(plan, group), address("groups", plan.group)
-    if group.members:
-        members = "1 member reads" if len(group.members) == 1 else f"{len(group.members)} members read"
-        effect = replace(
-            effect, notes=[*plan.notes, f"{members} for this group. Stop them first, then change the offsets."]
-        )
-    target = f"{back}/offsets" if offsets and not group.members else None
+    effect, back = reset_effect(preview.plan, preview.notes), address("groups", group.group)
+    if obstacle := preview.plan.obstacle:
+        details = join(_reset_form(group, typed), effect.details)
+        effect = replace(effect, notes=[*effect.notes, as_sentence(obstacle)], details=details)
+    target = f"{back}/offsets" if offsets and not obstacle else None
     return preview_page(effect, target, {"offsets": json.dumps(offsets)}, back)
 
 
@@ -289,8 +290,8 @@ def _lag_row(each: LagView) -> Sequence[object]:
 
 
 def _group_state(group: GroupView) -> Html:
-    kind = "state good" if group.state == "Stable" else "state"
-    return element("span", group.state, class_=kind)
+    state = "Paused" if group.paused else group.state
+    return element("span", state, class_="state good" if state == "Stable" else "state")
 
 
 def _topic_link(topic: str) -> Html:

@@ -8,21 +8,22 @@ from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from itertools import chain
 
-from millstream.broker.client.dead_letters import redriven_queue
+from millstream.broker.client.share_groups import is_paused
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.extensions.admin.group_metrics import GroupLag, LagReader
+from millstream.broker.extensions.admin.share_lag import DESCRIBE_OFFSETS_VERSION, with_offsets
 from millstream.broker.extensions.console.gateway.nodes import ask_coordinators, ask_nodes, require_listed
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.groups.group_causes import GroupCauses, group_causes
 from millstream.broker.extensions.console.groups.group_members import HIDDEN, GroupMembers, MemberView, describe_groups
 from millstream.broker.extensions.console.groups.lag_history import LagHistory
-from millstream.broker.extensions.console.groups.share_offsets import share_offsets
 from millstream.broker.extensions.console.rendering.layout import at_least
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.metadata import CONSUMER_OFFSETS
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
+from millstream.broker.operations.dead_letters import redriven_queue
 from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.committed_offsets import (
@@ -32,6 +33,11 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetFetchResponseGroup,
 )
 from millstream.protocol.messages.groups import SHARE_PROTOCOL, ListGroupsRequest, ListGroupsResponse
+from millstream.protocol.messages.share_groups import (
+    DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequestGroup,
+    DescribeShareGroupOffsetsResponse,
+)
 
 GROUPS_MAX = 200
 # How many groups one OffsetFetch request names. A larger response would take too long to decode.
@@ -80,6 +86,7 @@ class GroupView:
     lag_seconds: float | None
     group_type: str
     redrive_of: str | None
+    paused: bool = False
 
 
 @dataclass(slots=True)
@@ -125,6 +132,7 @@ class _Found:
     offsets: GroupOffsets
     has_all_offsets: bool
     redrive_of: str | None = None
+    is_paused: bool = False
 
     def is_measured(self, ends: Mapping[TopicPartition, int]) -> bool:
         """Whether the lag of each partition is known."""
@@ -189,7 +197,9 @@ class GroupReader:
             answers = await ask_nodes([group.coordinator], visitor.connect, ask, "The newest offsets", notes)
             return answers[0][0].offsets.committed if answers else {}
 
-        causes = await group_causes(visitor, name, members, positions, ends, current_positions, notes)
+        causes = await group_causes(
+            visitor, name, members, positions, ends, current_positions, notes, is_paused=group.paused
+        )
         return group, GroupList([group], notes), causes
 
     async def _one(self, visitor: Visitor, name: str, notes: list[str]) -> tuple[GroupView, GroupMembers]:
@@ -226,11 +236,8 @@ class GroupReader:
         self, visitor: Visitor, peer: PeerConnection, node_id: int, described: Mapping[str, GroupMembers]
     ) -> list[_Found]:
         """These groups with their offsets. Leaves out topics that the visitor may not see."""
-        found: list[_Found] = []
-        for name in [name for name, about in described.items() if about.group_type == SHARE_PROTOCOL]:
-            found.append(
-                _Found(node_id, described[name], *await share_offsets(peer, name, len(described[name].members)))
-            )
+        queues = [name for name, about in described.items() if about.group_type == SHARE_PROTOCOL]
+        found = [await _queue(peer, node_id, name, described[name]) for name in queues]
         names = [name for name, about in described.items() if about.group_type != SHARE_PROTOCOL]
         for start in range(0, len(names), GROUPS_PER_REQUEST):
             wanted = names[start : start + GROUPS_PER_REQUEST]
@@ -287,6 +294,19 @@ async def group_names(visitor: Visitor, peer: PeerConnection, text: str = "") ->
     # A user who may describe the cluster gets the names of all groups, but could not open their pages.
     groups = await visitor.permitted(response.groups, DESCRIBE_GROUP, "group_id")
     return sorted(group.group_id for group in groups if text.lower() in group.group_id.lower())
+
+
+async def _queue(peer: PeerConnection, node_id: int, name: str, about: GroupMembers) -> _Found:
+    response = await peer.send(
+        DescribeShareGroupOffsetsRequest(groups=[DescribeShareGroupOffsetsRequestGroup(group_id=name, topics=None)]),
+        DescribeShareGroupOffsetsResponse,
+        version=DESCRIBE_OFFSETS_VERSION,
+        timeout_ms=TIMEOUT_MS,
+    )
+    [group] = response.groups
+    has_failed = group.error_code or any(each.error_code for topic in group.topics for each in topic.partitions)
+    offsets = with_offsets(GroupOffsets(name, len(about.members), {}, is_shared=True), group.topics)
+    return _Found(node_id, about, offsets, not has_failed, is_paused=is_paused(response))
 
 
 def _committed(group: OffsetFetchResponseGroup) -> Steps[dict[TopicPartition, int]]:
@@ -382,4 +402,5 @@ def _view(found: _Found, lag: GroupLag, ends: Mapping[TopicPartition, int]) -> S
         lag_seconds=summary.lag_seconds,
         group_type=found.described.group_type,
         redrive_of=found.redrive_of,
+        paused=found.is_paused,
     )

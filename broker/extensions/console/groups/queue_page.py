@@ -8,27 +8,24 @@ import asyncio
 import math
 import shlex
 import time
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import closing
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from http import HTTPStatus
 from itertools import islice
-from typing import TypeVar
 
-from millstream.broker.client.dead_letters import DeadLetter, DeadLetterQueue, Outcome
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.client import Client
 from millstream.broker.client.share_groups import Queue, queue_request, read_queue
 from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE, PAUSE
 from millstream.broker.extensions.admin.share_lag import DESCRIBE_OFFSETS_VERSION
-from millstream.broker.extensions.console.confirmation import Effect, Form, confirm, is_from_page
+from millstream.broker.extensions.console.confirmation import Effect, Form, Unchanged, confirm, is_from_page
 from millstream.broker.extensions.console.gateway.nodes import ask_nodes
 from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_GROUP_SETTINGS
 from millstream.broker.extensions.console.gateway.visitor import Visitor, refusal
 from millstream.broker.extensions.console.groups.group_views import GroupReader, GroupView
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_side
 from millstream.broker.extensions.console.messages.message_section import content_text, short_text
-from millstream.broker.extensions.console.own_thread import on_own_thread
+from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
     NONE,
@@ -45,15 +42,15 @@ from millstream.broker.extensions.console.rendering.layout import (
     problems,
 )
 from millstream.broker.extensions.console.rendering.times import time_element
-from millstream.broker.extensions.console.topics.settings import SettingChange
 from millstream.broker.extensions.schemas.values.framing import schema_names
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.metadata import name_some
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
-from millstream.broker.security import DESCRIBE_TOPIC, READ_TOPIC
+from millstream.broker.operations.dead_letters import DeadLetter, DeadLetterQueue, Outcome, redriving
+from millstream.broker.operations.queues import plan_pause
+from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC, READ_TOPIC
 from millstream.broker.text import count_text
-from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
 from millstream.protocol.messages.share_groups import DescribeShareGroupOffsetsResponse
@@ -69,8 +66,6 @@ CHARACTERS_MAX = 4_000
 READ_S = 3.0
 READERS_MAX = 2
 CLIENT_TIMEOUT_S = 5.0
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,10 +127,9 @@ class _Letters:
 
 
 class Redriver:
-    """Shows and gives back dead letters, and limits how many visitors do so at the same time."""
+    """Shows and gives back dead letters, and limits how many visitors read them at the same time."""
 
     def __init__(self) -> None:
-        self._running = asyncio.Lock()
         self._readers = asyncio.Semaphore(READERS_MAX)
 
     async def failed(self, visitor: Visitor, view: QueueView) -> None:
@@ -153,10 +147,11 @@ class Redriver:
         if self._readers.locked():
             view.notes.append("Too many people read failed jobs at the moment. Load the page again.")
             return
+        count = partial(_count_letters, group=view.group, topic=view.dead_letters, count_max=COUNTED_MAX)
         try:
             async with self._readers:
-                found = await _with_letters(visitor, view.group, partial(_count_letters, count_max=COUNTED_MAX))
-        except (ClientError, HttpError, KafkaError) as error:
+                found = await run_operation(visitor, count, CLIENT_TIMEOUT_S)
+        except HttpError as error:
             view.notes.append(f"The failed jobs cannot be read: {error}.")
             return
         letters, view.failed_count, view.is_failed_count_partial = found.oldest, found.count, found.is_partial
@@ -188,26 +183,24 @@ class Redriver:
         """Write failed jobs back to their topics. Raises HttpError if none can go back.
 
         The field `letter` names one dead letter. Without it, the first `RETURNED_MAX` go back."""
-        if self._running.locked():
-            raise HttpError(HTTPStatus.CONFLICT, "failed jobs are being given back already. Wait a moment")
-        wanted = form.get("letter", "")
+        topic, wanted = visitor.view.group_settings(group).get(DEAD_LETTER_QUEUE), form.get("letter", "")
+        if not topic:
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"group {group} does not keep its failed jobs")
+        visitor.require(READ_TOPIC, topic)
         count_max = 1 if wanted else RETURNED_MAX
+        if is_from_page(form):
+            count = partial(
+                _count_letters, group=group, topic=topic, count_max=count_max, wanted=wanted, read_s=math.inf
+            )
+            found = await run_operation(visitor, count, CLIENT_TIMEOUT_S)
+            confirm(form, await _redrive_effect(visitor, group, found, groups, is_single=bool(wanted)))
+            count_max = found.count
 
-        def give(queue: DeadLetterQueue) -> Outcome:
-            return queue.give_back(list(islice(_chosen(queue.letters(), wanted), count_max)), lambda _: None)
+        def give(client: Client) -> Outcome:
+            with redriving(client, group, topic) as queue:
+                return queue.give_back(list(islice(_chosen(queue.letters(), wanted), count_max)), lambda _: None)
 
-        async with self._running:
-            try:
-                if is_from_page(form):
-                    count = partial(_count_letters, count_max=count_max, wanted=wanted, read_s=math.inf)
-                    found = await _with_letters(visitor, group, count)
-                    confirm(form, await _redrive_effect(visitor, group, found, groups, is_single=bool(wanted)))
-                    count_max = found.count
-                outcome = await _with_letters(visitor, group, give)
-            except KafkaError as error:
-                raise refusal(error.code, f"nothing was given back: {error}") from None
-            except ClientError as error:
-                raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was given back: {error}") from None
+        outcome = await run_operation(visitor, give, CLIENT_TIMEOUT_S)
         returned, refused = outcome.returned, [reason for _, reason in outcome.refused]
         if refused:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"given back: {returned}, refused: {len(refused)}. {refused[0]}")
@@ -219,8 +212,10 @@ def _chosen(letters: Iterator[DeadLetter], wanted: str) -> Iterator[DeadLetter]:
     return (letter for letter in letters if wanted in ("", letter.name))
 
 
-def _count_letters(queue: DeadLetterQueue, count_max: int, wanted: str = "", read_s: float = READ_S) -> _Letters:
-    found, ends_s = _Letters(), time.monotonic() + read_s
+def _count_letters(
+    client: Client, group: str, topic: str, count_max: int, wanted: str = "", read_s: float = READ_S
+) -> _Letters:
+    queue, found, ends_s = DeadLetterQueue(client, group, topic), _Letters(), time.monotonic() + read_s
     for letter in islice(_chosen(queue.letters(ends_s), wanted), count_max):
         found.count += 1
         found.topics.add(letter.source[0])
@@ -252,18 +247,6 @@ async def _redrive_effect(
         amount=letters.count,
         notes=notes,
     )
-
-
-async def _with_letters(visitor: Visitor, group: str, work: Callable[[DeadLetterQueue], T]) -> T:
-    """Run `work` on a thread. It sends the requests of `millstream groups redrive`, so it needs the same permissions.
-
-    Raises HttpError, ClientError and KafkaError."""
-    topic = visitor.view.group_settings(group).get(DEAD_LETTER_QUEUE)
-    if not topic:
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"group {group} does not keep its failed jobs")
-    visitor.require(READ_TOPIC, topic)
-    with closing(visitor.blocking_client(CLIENT_TIMEOUT_S)) as client:
-        return await on_own_thread(lambda: work(DeadLetterQueue(client, group, topic)))
 
 
 async def queue_view(visitor: Visitor, group: GroupView, redriver: Redriver) -> QueueView:
@@ -327,10 +310,11 @@ async def pause_queue(visitor: Visitor, group: str, form: Mapping[str, str]) -> 
     """Pause or resume a share group. The field `paused` is true or false."""
     if form.get("paused") not in ("true", "false"):
         raise HttpError(HTTPStatus.BAD_REQUEST, "paused must be true or false")
-    change = SettingChange(ResourceType.GROUP, group, PAUSE, "true" if form["paused"] == "true" else None)
-    if is_from_page(form):
-        change.applied_to(visitor.view.group_settings(group))
-    await change.send(visitor)
+    paused, may_describe = form["paused"] == "true", visitor.may(DESCRIBE_GROUP, group)
+    plan = await run_operation(visitor, partial(plan_pause, group=group, paused=paused, may_describe=may_describe))
+    if is_from_page(form) and paused == (visitor.view.group_settings(group).get(PAUSE) == "true"):
+        raise Unchanged(f"the queue is {'paused already' if paused else 'not paused'}")
+    await run_operation(visitor, plan.apply)
 
 
 def queue_page(view: QueueView, *, can_change: bool) -> Html:

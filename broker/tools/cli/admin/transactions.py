@@ -11,19 +11,23 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.transactions import (
-    BlockingTransaction,
     DescribedTransaction,
-    abort_transaction,
-    blocking_transactions,
     describe_transaction,
-    find_transaction,
     list_transactions,
     may_describe_all_ids,
 )
+from millstream.broker.operations.transactions import (
+    BlockingTransaction,
+    MayBeCommitted,
+    blocking_transactions,
+    plan_abort,
+)
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_if_incomplete
-from millstream.broker.tools.cli.options import Json
+from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
+from millstream.broker.tools.cli.options import Json, Yes
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, partition_names, say, show_json, show_result, show_rows, warn
+from millstream.broker.tools.cli.plans import ask_at_terminal
 from millstream.broker.topic_names import TRANSACTION_STATE, name_partitions
 from millstream.protocol import TopicPartition
 
@@ -196,6 +200,7 @@ def abort(
     accept_loss: Annotated[
         bool, typer.Option("--accept-loss", help="Abort it in this partition although it may be committed in others.")
     ] = False,
+    yes: Yes = False,
     as_json: Json = False,
 ) -> None:
     """Abort a transaction that blocks the consumers of a partition.
@@ -206,11 +211,17 @@ def abort(
     Example:
       millstream transactions abort orders --partition 0 --start-offset 1234
     """
-    found = find_transaction(client, (topic, partition), start_offset, sees_all_ids=may_describe_all_ids(client))
-    if found.obstacle and not (found.doubt and accept_loss):
-        advice = "To abort it anyway, add --accept-loss" if found.doubt else "Wait for that"
-        raise ClientError(f"nothing was aborted, because {found.obstacle}. {advice}")
-    abort_transaction(client, found)
+    sees_all_ids = may_describe_all_ids(client)
+    try:
+        plan = plan_abort(
+            client, (topic, partition), start_offset, sees_all_ids=sees_all_ids, accepts_doubt=accept_loss
+        )
+    except MayBeCommitted as error:
+        raise ClientError(f"{error}. To abort it anyway, add --accept-loss") from None
+    if not current_tool():
+        ask_at_terminal(plan, yes=yes or accept_loss)
+    plan.apply(client)
+    found = plan.found
     producer_id, place = found.producer.producer_id, "all its partitions" if found.known else f"{topic}-{partition}"
     show_result(
         {"topic": topic, "partition": partition, "start_offset": start_offset, "producer_id": producer_id},

@@ -8,21 +8,20 @@ from typing import Annotated, TypeAlias
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.dead_letters import has_redrive_progress
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import (
     GroupDescription,
     PartitionLag,
-    delete_group,
-    delete_offsets,
     describe_group,
     group_lag,
     is_share_group,
     list_groups,
     uncommitted_offsets,
 )
-from millstream.broker.client.share_groups import Queue, ShareOffset, describe_queue, forget_topics
+from millstream.broker.client.share_groups import Queue, ShareOffset, describe_queue
 from millstream.broker.health.groups import start_text
+from millstream.broker.operations.dead_letters import has_redrive_progress
+from millstream.broker.operations.groups import plan_deletion
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_if_incomplete
 from millstream.broker.tools.cli.groups.lag_causes import Explanation, explain
 from millstream.broker.tools.cli.groups.pausing import pause, resume, sentences
@@ -30,8 +29,8 @@ from millstream.broker.tools.cli.groups.redrive import redrive
 from millstream.broker.tools.cli.groups.reset_offsets import reset_offsets
 from millstream.broker.tools.cli.groups.selection import AllGroups, chosen_groups, require_complete
 from millstream.broker.tools.cli.kafka_tools import groups_output
-from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
-from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, NamesOnly, parse_partitions
+from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool
+from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, NamesOnly, Yes, parse_partitions
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import (
     counted,
@@ -43,6 +42,7 @@ from millstream.broker.tools.cli.output import (
     show_result,
     show_rows,
 )
+from millstream.broker.tools.cli.plans import ask_at_terminal
 from millstream.broker.topic_names import CONSUMER_OFFSETS
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.groups import CONSUMER_PROTOCOL, SHARE_PROTOCOL, STREAMS_PROTOCOL
@@ -172,7 +172,7 @@ def describe(
         return
     described = [_described(client, group) for group in names]
     if as_json:
-        show_json([_as_object(*each) | _explained(client, each[0], each[1], each[3]).as_json() for each in described])
+        show_json([_as_object(*each) | _explained(client, *each).as_json() for each in described])
         return
     for description, rows, queue, uncommitted in described:
         _show_state(description, rows, queue, uncommitted)
@@ -182,7 +182,7 @@ def describe(
             _show_offsets(description, _with_uncommitted(rows, uncommitted), queue)
             _show_uncommitted(description, rows, uncommitted)
         if members or not state:
-            _explained(client, description, rows, uncommitted).say()
+            _explained(client, description, rows, queue, uncommitted).say()
 
 
 def _described(client: Client, group: str) -> tuple[GroupDescription, list[Row], Queue | None, Uncommitted]:
@@ -201,7 +201,9 @@ def _described(client: Client, group: str) -> tuple[GroupDescription, list[Row],
     return description, [_lag_row(lag) for lag in lags], None, uncommitted_offsets(client, lags)
 
 
-def _explained(client: Client, description: GroupDescription, rows: list[Row], uncommitted: Uncommitted) -> Explanation:
+def _explained(
+    client: Client, description: GroupDescription, rows: list[Row], queue: Queue | None, uncommitted: Uncommitted
+) -> Explanation:
     positions: dict[TopicPartition, int | None] = dict.fromkeys(uncommitted)
     lagging = list(uncommitted)
     for row in rows:
@@ -209,7 +211,7 @@ def _explained(client: Client, description: GroupDescription, rows: list[Row], u
         positions[key] = position if isinstance(position, int) else None
         if row["lag"]:
             lagging.append(key)
-    return explain(client, description, positions, sorted(lagging))
+    return explain(client, description, positions, sorted(lagging), is_paused=queue is not None and queue.is_paused)
 
 
 def _show_state(description: GroupDescription, rows: list[Row], queue: Queue | None, uncommitted: Uncommitted) -> None:
@@ -346,7 +348,9 @@ def _as_object(
 
 
 @app.command("delete", cls=KafkaCommand)
-def delete(client: Client, groups: Groups = None, all_groups: AllGroups = False, as_json: Json = False) -> None:
+def delete(
+    client: Client, groups: Groups = None, all_groups: AllGroups = False, yes: Yes = False, as_json: Json = False
+) -> None:
     """Delete groups and their committed offsets. The groups must not have members.
 
     --all-groups leaves out the progress of `millstream groups redrive`.
@@ -362,10 +366,17 @@ def delete(client: Client, groups: Groups = None, all_groups: AllGroups = False,
             if all_groups and has_redrive_progress(client, group):
                 say(f"Left out a group: {group} has the progress of `millstream groups redrive`.")
                 continue
-            delete_group(client, group)
+            plan = plan_deletion(client, group)
+            if not current_tool():
+                ask_at_terminal(plan, yes=yes)
+            plan.apply(client)
             deleted.append(group)
         except KafkaError as error:
             failures[group] = error
+        except ClientError:
+            if deleted:
+                say(f"Stopped at group {group}. Already deleted: {', '.join(deleted)}.")
+            raise
     if imitated_tool():
         groups_output.show_deletions(deleted, failures)
     else:
@@ -379,6 +390,7 @@ def delete_committed_offsets(
     client: Client,
     group: Group,
     topic: Annotated[list[str], TOPIC_OPTION],
+    yes: Yes = False,
     as_json: Json = False,
 ) -> None:
     """Delete a group's committed offsets for topics. No member of the group may be subscribed to them.
@@ -389,18 +401,15 @@ def delete_committed_offsets(
     Example:
       millstream groups delete-offsets billing --topic orders --topic payments:0,1
     """
-    chosen = parse_partitions(topic)
-    wanted = {name: client.partitions(name) if numbers is None else numbers for name, numbers in chosen.items()}
-    if not is_share_group(client, group):
-        if imitated_tool():
-            with groups_output.offset_deletion_shown(group, wanted):
-                delete_offsets(client, group, wanted)
-            return
-        delete_offsets(client, group, wanted)
-    elif any(chosen.values()):
-        raise ClientError(f"{group} is a share group, which can only forget whole topics")
-    else:
-        forget_topics(client, group, list(chosen))
+    plan = plan_deletion(client, group, parse_partitions(topic))
+    wanted = plan.partitions or {}
+    if not current_tool():
+        ask_at_terminal(plan, yes=yes)
+    elif imitated_tool() and not plan.is_shared:
+        with groups_output.offset_deletion_shown(group, wanted):
+            plan.apply(client)
+        return
+    plan.apply(client)
     show_result(
         {"group": group, "deleted": wanted},
         f"Deleted the committed offsets of group {group} for {', '.join(topic)}.",

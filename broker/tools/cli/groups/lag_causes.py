@@ -38,7 +38,7 @@ class Explanation:
 
     causes: list[Cause]
     recent: Recent | None
-    has_lag: bool
+    shows_history: bool
 
     def as_json(self) -> dict[str, object]:
         recent = {} if self.recent is None else asdict(self.recent)
@@ -49,7 +49,7 @@ class Explanation:
         """Print to stderr, so that the table on stdout stays one. A group that keeps up needs no explanation."""
         for cause in self.causes:
             say(cause.text)
-        if self.recent is not None and self.recent.rebalances and (self.causes or self.has_lag):
+        if self.recent is not None and self.recent.rebalances and self.shows_history:
             say("Recent rebalances:")
             for event in self.recent.rebalances:
                 say(f"  {event_text(event)}")
@@ -60,6 +60,8 @@ def explain(
     group: GroupDescription,
     positions: Mapping[TopicPartition, int | None],
     lagging: Sequence[TopicPartition],
+    *,
+    is_paused: bool,
 ) -> Explanation:
     """Find the causes. `positions` has the committed offset of each partition of the group, or None."""
     has_leader = existing_partitions(client, positions)
@@ -82,9 +84,11 @@ def explain(
         deleted=deleted,
         missing_topics=missing_topics(client, group.subscribed - {topic for topic, _ in has_leader}),
         name=group.group,
+        is_paused=is_paused,
     )
     facts = replace(facts, waiting_records=waiting_records(client, stuck_candidates(facts, positions), ends))
-    return Explanation(lag_causes(facts), group.recent, bool(lagging))
+    causes = lag_causes(facts)
+    return Explanation(causes, group.recent, bool(causes or lagging) and not is_paused)
 
 
 def _current_positions(client: Client, group: GroupDescription) -> Mapping[TopicPartition, int | None]:

@@ -4,21 +4,15 @@ A pause helps while a service that the group's consumers depend on is down."""
 
 from __future__ import annotations
 
-from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Annotated
 
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.configs import Alterations, alter_configs, describe_configs, is_set
-from millstream.broker.client.errors import ClientError
-from millstream.broker.client.groups import is_share_group
 from millstream.broker.client.share_groups import ShareOffset
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import show_result
-from millstream.protocol import KafkaError
-from millstream.protocol.config_numbers import ResourceType
 
 Group = Annotated[str, typer.Argument(help="Name of the share group.")]
 
@@ -32,12 +26,7 @@ def pause(client: Client, group: Group, as_json: Json = False) -> None:
     Example:
       millstream groups pause thumbnails
     """
-    from millstream.broker.config.group_configs import PAUSE  # imported late: loads all settings
-
-    if not is_share_group(client, group):
-        raise ClientError(f"there is no share group {group}; a consumer group pauses when its consumers stop")
-    alter_configs(client, ResourceType.GROUP, group, Alterations(set={PAUSE: "true"}), validate_only=False)
-    show_result({"group": group, "paused": True}, f"Paused {group}.", as_json=as_json)
+    _change(client, group, paused=True, as_json=as_json)
 
 
 def resume(client: Client, group: Group, as_json: Json = False) -> None:
@@ -47,15 +36,14 @@ def resume(client: Client, group: Group, as_json: Json = False) -> None:
     Example:
       millstream groups resume thumbnails
     """
-    from millstream.broker.config.group_configs import PAUSE  # imported late: loads all settings
+    _change(client, group, paused=False, as_json=as_json)
 
-    with suppress(KafkaError):  # the user may be allowed to change the group's settings, but not to describe it
-        # A group can have this setting before its first member.
-        settings = describe_configs(client, ResourceType.GROUP, group, keys=[PAUSE])
-        if not is_share_group(client, group) and not any(map(is_set, settings)):
-            raise ClientError(f"there is no share group {group}")
-    alter_configs(client, ResourceType.GROUP, group, Alterations(delete=[PAUSE]), validate_only=False)
-    show_result({"group": group, "paused": False}, f"Resumed {group}.", as_json=as_json)
+
+def _change(client: Client, group: str, *, paused: bool, as_json: bool) -> None:
+    from millstream.broker.operations.queues import plan_pause  # imported late: loads all settings
+
+    plan_pause(client, group, paused=paused).apply(client)
+    show_result({"group": group, "paused": paused}, f"{'Paused' if paused else 'Resumed'} {group}.", as_json=as_json)
 
 
 def sentences(topic: str, index: int, offset: ShareOffset) -> list[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import nullcontext
 from itertools import islice
 from typing import Annotated
 
@@ -11,9 +12,9 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
-from millstream.broker.client.dead_letters import DeadLetter, DeadLetterQueue, Interrupted
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import is_share_group
+from millstream.broker.operations.dead_letters import DeadLetter, DeadLetterQueue, Interrupted, redriving
 from millstream.broker.tools.cli.options import Json, parse_partitions
 from millstream.broker.tools.cli.output import counted, progress_bar, say, show_json, show_rows
 from millstream.protocol.config_numbers import ResourceType
@@ -62,16 +63,17 @@ def redrive(
       millstream groups redrive thumbnails
       millstream groups redrive thumbnails --reason rejected --limit 10 --execute
     """
-    letters = DeadLetterQueue(client, group, queue or _queue_of(client, group))
-    matching = _matching(letters.letters(), topic, reason)
-    chosen = islice(matching if key is None else letters.with_key(matching, key.encode()), limit)
-    _report(letters.interrupted)
-    if execute:
-        _give_back(letters, chosen, group, as_json=as_json)
-    else:
-        is_filtered = bool(topic) or key is not None or reason is not None
-        empty = f"No dead letters of {group} match." if is_filtered else f"No dead letters of {group} are left."
-        _show_plan(letters, list(chosen), empty=empty, as_json=as_json)
+    queue = queue or _queue_of(client, group)
+    with redriving(client, group, queue) if execute else nullcontext(DeadLetterQueue(client, group, queue)) as letters:
+        matching = _matching(letters.letters(), topic, reason)
+        chosen = islice(matching if key is None else letters.with_key(matching, key.encode()), limit)
+        _report(letters.interrupted)
+        if execute:
+            _give_back(letters, chosen, group, as_json=as_json)
+        else:
+            is_filtered = bool(topic) or key is not None or reason is not None
+            empty = f"No dead letters of {group} match." if is_filtered else f"No dead letters of {group} are left."
+            _show_plan(letters, list(chosen), empty=empty, as_json=as_json)
 
 
 def _show_plan(letters: DeadLetterQueue, chosen: Sequence[DeadLetter], *, empty: str, as_json: bool) -> None:

@@ -2,60 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
-from typing import Annotated, NamedTuple
+from collections.abc import Iterable, Sequence
+from typing import Annotated
 
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.dead_letters import has_redrive_progress
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.groups import GroupDescription, find_group, list_groups
-from millstream.broker.client.offsets import commit_offsets, committed_offsets, end_offsets
-from millstream.broker.client.rewinding import rewind_positions
-from millstream.broker.client.share_groups import set_start_offsets, share_offsets
+from millstream.broker.client.groups import find_group, list_groups
+from millstream.broker.client.offsets import committed_offsets, end_offsets
 from millstream.broker.extensions.record_files.spreadsheets import harmless
+from millstream.broker.operations.dead_letters import has_redrive_progress
+from millstream.broker.operations.groups import NoOffsets, Reset, plan_reset, reset_obstacle
+from millstream.broker.operations.rewinding import rewind_positions
 from millstream.broker.text import plain_text
 from millstream.broker.tools.cli.groups.offset_files import GroupOffsets, line_of, offsets_of, read_group_offsets
-from millstream.broker.tools.cli.groups.reset_targets import NoOffsets, Target, limited_offsets, target_options
+from millstream.broker.tools.cli.groups.reset_targets import Destination, target_options
 from millstream.broker.tools.cli.groups.selection import AllGroups, chosen_groups, require_choice
 from millstream.broker.tools.cli.kafka_tools import groups_output
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, named_partitions, parse_partitions, with_options
 from millstream.broker.tools.cli.output import counted, partition_names, say, show, show_json, show_rows, warn
 from millstream.broker.topic_names import is_internal, name_partitions, name_some
-from millstream.protocol import TopicPartition
-from millstream.protocol.messages.groups import SHARE_PROTOCOL
 
 COLUMNS = {"topic": "TOPIC", "partition": "PARTITION", "before": "BEFORE", "after": "AFTER"}
 DRY_RUN = "This was a dry run. To change the offsets, add --execute."
-
-
-@dataclass(frozen=True, slots=True)
-class Reset:
-    """The offsets of one group: those that it had, and the new ones."""
-
-    group: str
-    is_shared: bool
-    is_new: bool
-    before: Mapping[TopicPartition, int]
-    after: Mapping[TopicPartition, int]
-
-    def rows(self) -> list[dict[str, object]]:
-        return [
-            {"topic": topic, "partition": partition, "before": self.before.get((topic, partition)), "after": offset}
-            for (topic, partition), offset in self.after.items()
-        ]
-
-
-class Progress(NamedTuple):
-    """How far a group has read. A share group may have no offset yet in some of its `partitions`."""
-
-    is_shared: bool
-    is_new: bool
-    offsets: Mapping[TopicPartition, int]
-    partitions: Collection[TopicPartition]
 
 
 @with_options(target_options)
@@ -71,7 +42,7 @@ def reset_offsets(
         bool, typer.Option("--all-topics", help="All partitions for which the group has committed an offset.")
     ] = False,
     *,
-    target: Target,
+    target: Destination,
     export: Annotated[
         bool, typer.Option("--export", help="Print the new offsets as CSV, for --from-file and for Kafka's tool.")
     ] = False,
@@ -84,7 +55,7 @@ def reset_offsets(
     ] = False,
     as_json: Json = False,
 ) -> None:
-    """Change the committed offsets of groups. Without --execute, only show the new offsets.
+    """Change the committed offsets of groups. Without --execute, only show the new offsets and their effect.
 
     The groups must not have members. An offset outside a partition's range is replaced by its earliest or end offset,
     with a warning. In a share group, this changes the start offsets: all records from there on are delivered again.
@@ -117,16 +88,19 @@ def reset_offsets(
         _report_missing_groups(stored, chosen.names)
     resets = []
     for group in chosen.names:
-        if execute and imitated_tool() and (active := _if_active(client, group)):
+        if execute and imitated_tool() and (active := find_group(client, group)) and active.members:
             groups_output.show_not_reset(active)
             continue
         try:
             if all_groups and has_redrive_progress(client, group):
                 raise NoOffsets(f"{group} has the progress of `millstream groups redrive`")
-            if stored is None:
-                resets.append(_by_rule(client, group, target, topic, share=share))
-            else:
-                resets.append(_to_stored(client, group, offsets_of(group, stored), share=share))
+            wanted = target.by_rule or offsets_of(group, stored or {})
+            if not wanted:
+                raise NoOffsets(f"the file has no offsets for group {group}")
+            partitions = named_partitions(client, topic) if topic else None
+            resets.append(plan_reset(client, group, wanted, partitions, share=share))
+            for warning in resets[-1].warnings:
+                warn(warning)
         except NoOffsets as error:
             if not all_groups and not (all_topics and imitated_tool()):
                 raise
@@ -138,6 +112,9 @@ def reset_offsets(
     for group in (each.group for each in resets if each.is_new):
         outcome = "did not exist, and was created" if execute else "does not exist, and would be created"
         warn(f"group {group} {outcome} as a new group. If you meant another one, see `millstream groups list`")
+    if not imitated_tool() and (execute or not export):
+        for sentence in (sentence for each in resets for sentence in each.counts):
+            say(sentence)
     is_one = len(resets) == 1 and not all_groups
     if export:
         _export(resets, is_one=is_one, as_written=as_written)
@@ -147,7 +124,7 @@ def reset_offsets(
         chosen.require_complete()
 
 
-def _check_topics(target: Target, topics: list[str] | None, *, all_topics: bool) -> None:
+def _check_topics(target: Destination, topics: list[str] | None, *, all_topics: bool) -> None:
     """Check --topic and --all-topics.
 
     With --from-file or --from-group, the offsets name the topics, so both are refused. Otherwise one is required."""
@@ -187,7 +164,7 @@ def _rewind(
         raise ClientError(f"partitions without a leader were left out: {name_partitions(offline)}. Repeat this later")
 
 
-def _stored_offsets(client: Client, target: Target, *, execute: bool) -> GroupOffsets | None:
+def _stored_offsets(client: Client, target: Destination, *, execute: bool) -> GroupOffsets | None:
     """The offsets that --from-file or --from-group names. None for a rule such as --to-earliest."""
     if target.file is not None:
         return read_group_offsets(target.file)
@@ -196,8 +173,8 @@ def _stored_offsets(client: Client, target: Target, *, execute: bool) -> GroupOf
     committed = committed_offsets(client, target.group)
     if not committed:
         raise ClientError(f"group {target.group} has no committed offsets")
-    if execute:
-        _require_no_members(client, target.group)
+    if execute and (obstacle := reset_obstacle(find_group(client, target.group))):
+        raise ClientError(obstacle)
     return {None: committed}
 
 
@@ -210,48 +187,12 @@ def _report_missing_groups(stored: Iterable[str | None], chosen: Sequence[str]) 
         say(f"Left out {groups} of the file that the cluster does not have. To create them, name them: {names}")
 
 
-def _by_rule(client: Client, group: str, target: Target, topics: list[str] | None, *, share: bool) -> Reset:
-    """The new offsets of a group by the target's rule.
-
-    Without `topics`, reset all partitions that the group has read."""
-    present = _progress(client, group, share=share)
-    partitions = named_partitions(client, topics) if topics else sorted(present.partitions)
-    if not partitions:
-        state = "does not exist, so it has" if present.is_new else "has"
-        raise NoOffsets(f"group {group} {state} no committed offsets; give its topics with --topic")
-    return Reset(
-        group,
-        present.is_shared,
-        present.is_new,
-        present.offsets,
-        target.offsets(client, group, partitions, present.offsets),
-    )
-
-
-def _to_stored(client: Client, group: str, offsets: Mapping[TopicPartition, int], *, share: bool) -> Reset:
-    if not offsets:
-        raise NoOffsets(f"the file has no offsets for group {group}")
-    present = _progress(client, group, share=share)
-    return Reset(group, present.is_shared, present.is_new, present.offsets, limited_offsets(client, group, offsets))
-
-
-def _progress(client: Client, group: str, *, share: bool) -> Progress:
-    description = find_group(client, group)
-    is_new = description is None
-    if share or (description and description.protocol_type == SHARE_PROTOCOL):
-        found = share_offsets(client, group)
-        return Progress(True, is_new, {one: each.start for one, each in found.items() if each.start is not None}, found)
-    committed = committed_offsets(client, group)
-    return Progress(False, is_new and not committed, committed, committed)
-
-
 def _commit(client: Client, resets: Sequence[Reset]) -> None:
     for reset in resets:
-        _require_no_members(client, reset.group)
+        reset.require_possible()
     for done, reset in enumerate(resets):
-        commit = set_start_offsets if reset.is_shared else commit_offsets
         try:
-            commit(client, reset.group, dict(reset.after))
+            reset.apply(client)
         except BaseException:
             if finished := [each.group for each in resets[:done]]:
                 say(f"Stopped at group {reset.group}. Already reset: {', '.join(finished)}.")
@@ -272,29 +213,17 @@ def _export(resets: Sequence[Reset], *, is_one: bool, as_written: bool) -> None:
 def _show(resets: Sequence[Reset], *, is_one: bool, executed: bool, as_json: bool) -> None:
     """Print the new offsets. `is_one`: the user has named a single group, so the table omits it."""
     if as_json:
-        results = [{"group": each.group, "executed": executed, "offsets": each.rows()} for each in resets]
+        results = [{"group": each.group, "executed": executed, "offsets": _rows(each)} for each in resets]
         show_json(results[0] if is_one else results)
         return
     if imitated_tool():
         groups_output.show_resets({each.group: each.after for each in resets})
     else:
-        rows = [{"group": each.group, **row} for each in resets for row in each.rows()]
+        rows = [{"group": each.group, **row} for each in resets for row in _rows(each)]
         show_rows(rows, columns=COLUMNS if is_one else {"group": "GROUP", **COLUMNS}, as_json=False)
     if not executed:
         say(DRY_RUN)
 
 
-def _require_no_members(client: Client, group: str) -> None:
-    """Raises ClientError if the group has members.
-
-    Members would overwrite the new offsets with their next commit. A group that does not exist is accepted."""
-    if description := _if_active(client, group):
-        names = ", ".join(sorted({member.client_id for member in description.members}))
-        count = counted(len(description.members), "member")
-        raise ClientError(f"group {group} has {count} ({names}); stop them before you reset the offsets")
-
-
-def _if_active(client: Client, group: str) -> GroupDescription | None:
-    """The group, if it exists and has members."""
-    description = find_group(client, group)
-    return description if description and description.members else None
+def _rows(reset: Reset) -> list[dict[str, object]]:
+    return [{name: getattr(each, name) for name in COLUMNS} for each in reset.offsets]

@@ -1,76 +1,30 @@
-"""Where `millstream groups reset-offsets` moves a group: the options that say it, and the offsets that they mean."""
+"""Where `millstream groups reset-offsets` moves a group: the options that say it."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated
 
 import typer
 
 from millstream.broker.amounts import duration_ms, iso_duration_ms
-from millstream.broker.client.client import Client
-from millstream.broker.client.errors import ClientError
-from millstream.broker.client.offsets import end_offsets, first_offsets, offsets_at, within_range
+from millstream.broker.operations.groups import Rule, Target
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import parse_time_ms
-from millstream.broker.tools.cli.output import partition_names, say
-from millstream.protocol import TopicPartition
-
-
-class NoOffsets(ClientError):
-    """There is nothing to reset in a group. With --all-groups, the others are reset nevertheless."""
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class Destination:
     """Exactly one field is set.
 
     `file` and `group` are where the new offsets are stored. `beyond_end` changes only the positions that a log has
-    lost. The others are rules for any partition."""
+    lost."""
 
-    earliest: bool = False
-    latest: bool = False
-    current: bool = False
-    offset: int | None = None
-    time_ms: int | None = None
-    shift: int | None = None
-    file: str | None = None
-    group: str | None = None
-    beyond_end: bool = False
-
-    def offsets(
-        self, client: Client, group: str, partitions: Sequence[TopicPartition], committed: Mapping[TopicPartition, int]
-    ) -> dict[TopicPartition, int]:
-        """The new offset of each partition, by the rule. It is always in the range of the partition."""
-        if self.earliest:
-            return first_offsets(client, partitions)
-        if self.latest:
-            return end_offsets(client, partitions)
-        if self.time_ms is not None:
-            return offsets_at(client, partitions, self.time_ms)
-        if self.current:
-            end = end_offsets(client, partitions)
-            return limited_offsets(client, group, {one: committed.get(one, end[one]) for one in partitions})
-        if self.shift is not None:
-            _require_committed(partitions, committed)
-            return limited_offsets(client, group, {one: committed[one] + self.shift for one in partitions})
-        assert self.offset is not None, "the target has no rule"
-        return limited_offsets(client, group, dict.fromkeys(partitions, self.offset))
-
-
-def limited_offsets(client: Client, group: str, wanted: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
-    """Replace offsets outside their partition with its earliest or end offset, and warn, as Kafka's tool does."""
-    limited = within_range(client, wanted)
-    for (topic, partition), offset in limited.items():
-        if (asked := wanted[topic, partition]) != offset:
-            place, limit = ("after", "end") if asked > offset else ("before", "earliest")
-            say(
-                f"Warning: the offset {asked} is {place} the {limit} offset of {topic}-{partition}, "
-                f"so the new offset of group {group} is {offset}."
-            )
-    return limited
+    by_rule: Target | None
+    file: str | None
+    group: str | None
+    beyond_end: bool
 
 
 def target_options(
@@ -106,7 +60,7 @@ def target_options(
         bool,
         typer.Option("--beyond-end", help="Move only positions beyond the end of a partition back to its end."),
     ] = False,
-) -> Target:
+) -> Destination:
     """Declares the options that choose the new offsets. Exactly one of them must be given."""
     given = {
         "--to-earliest": to_earliest,
@@ -126,7 +80,11 @@ def target_options(
     time_ms = None if to_datetime is None else parse_time_ms(to_datetime)
     if by_duration is not None:
         time_ms = max(0, time.time_ns() // 1_000_000 - _milliseconds(by_duration))
-    return Target(to_earliest, to_latest, to_current, to_offset, time_ms, shift_by, from_file, from_group, beyond_end)
+    plain = {Rule.EARLIEST: to_earliest, Rule.LATEST: to_latest, Rule.CURRENT: to_current}
+    values = {Rule.OFFSET: to_offset, Rule.TIME: time_ms, Rule.SHIFT: shift_by}
+    targets = [Target(rule) for rule, is_given in plain.items() if is_given]
+    targets += [Target(rule, value) for rule, value in values.items() if value is not None]
+    return Destination(targets[0] if targets else None, from_file, from_group, beyond_end)
 
 
 def _milliseconds(duration: str) -> int:
@@ -137,10 +95,3 @@ def _milliseconds(duration: str) -> int:
         reason = f"{duration!r} must have the form PnDTnHnMnS, such as PT30M"
         raise typer.BadParameter(reason, param_hint="--by-duration")
     return total_ms
-
-
-def _require_committed(partitions: Sequence[TopicPartition], committed: Mapping[TopicPartition, int]) -> None:
-    missing = partition_names(one for one in partitions if one not in committed)
-    if missing:
-        problem = f"--shift-by needs committed offsets, but there are none for {', '.join(missing)}"
-        raise (NoOffsets if len(missing) == len(partitions) else ClientError)(problem)

@@ -14,7 +14,7 @@ from millstream.broker.client.moves import Move
 from millstream.broker.client.offsets import end_offsets, epoch_end, replica_ends
 from millstream.broker.client.partition_plans import Plan
 from millstream.broker.client.reassignments import elect_leaders, running_moves
-from millstream.broker.client.rewinding import rewind_positions
+from millstream.broker.operations.rewinding import rewind_positions
 from millstream.broker.text import size_text
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import (

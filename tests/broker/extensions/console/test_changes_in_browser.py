@@ -113,6 +113,30 @@ def test_stale_preview_is_replaced_by_the_new_effect(node, console, tab, topic):
     assert committed_offsets(node.client, topic) == {(topic, 0): 3}
 
 
+def test_refused_reset_keeps_its_values(node, console, tab, topic):
+    node.create(topic, "abc")
+    commit_offsets(node.client, topic, {(topic, 0): 3})
+    tab.open(f"{console.url}/groups/{topic}/reset?to=latest&offset=1")
+    tab.see("The offset is filled in")
+
+    tab.choose("[name=to]", "offset")
+    tab.go("Preview")
+
+    tab.see("reads the messages of 2 offsets again")
+
+
+def test_open_page_of_transactions_follows_both_of_its_tables(node, console, tab, topic):
+    node.create(topic)
+    producer = node.begin(topic, "a")
+    tab.open(f"{console.url}/transactions?filter={topic}")
+    tab.see("Ongoing")
+
+    node.commit(topic, producer)
+
+    tab.see("No transaction is open")
+    tab.see("CompleteCommit")
+
+
 def test_open_page_of_a_queue_follows_its_failed_jobs(node, console, tab, topic):
     node.create(topic, "a")
     fail_jobs(node, topic, [])

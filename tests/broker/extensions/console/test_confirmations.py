@@ -306,7 +306,10 @@ def test_queue_counts_all_failed_jobs_and_invents_no_value(node, console, topic)
     assert "null" not in text
 
 
-def test_pause_of_a_paused_queue_is_no_change(console, topic):
+def test_pause_of_a_paused_queue_is_no_change(node, console, topic):
+    node.create(topic)
+    set_start_offsets(node.client, topic, {(topic, 0): 0})
+
     answers = [console.submit(f"/groups/{topic}/pause", paused="true") for _ in range(2)]
 
     assert [each.partition(":")[0] for each in answers] == [CHANGED, "nothing has changed"]

@@ -183,7 +183,7 @@ def test_start_offset_of_a_share_group_is_changed(cluster: millstream.Cluster, c
     client = Client(Bootstrap(parse_addresses(cluster.bootstrap), TIMEOUT_S))
     joining = ShareGroupHeartbeatRequest(group_id="queue", member_id="a", subscribed_topic_names=["jobs"])
     assert client.coordinator("queue").send(joining, ShareGroupHeartbeatResponse).error_code == 0
-    assert "stop its consumers first" in console.refusal("/groups/queue/forget", {"topic": "jobs"})[1]
+    assert "stop them first" in console.refusal("/groups/queue/forget", {"topic": "jobs"})[1]
     leaving = ShareGroupHeartbeatRequest(group_id="queue", member_id="a", member_epoch=-1)
     assert client.coordinator("queue").send(leaving, ShareGroupHeartbeatResponse).error_code == 0
     client.close()

@@ -185,6 +185,6 @@ def test_page_resets_no_offset_whose_effect_it_cannot_show(node, console):
     status, reason = console.refusal("/groups/halves/offsets", form)
 
     assert (status, committed_offsets(node.client, "halves")) == (503, before)
-    assert reason.endswith("is unknown. Without a leader: partition 1.")
+    assert reason.endswith("is unknown. Without a leader: split-1.")
     assert console.preview("/groups/halves/reset?to=latest").confirm() == CHANGED
     assert committed_offsets(node.client, "halves") == before | {("split", 0): 2}

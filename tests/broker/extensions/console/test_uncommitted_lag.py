@@ -13,9 +13,8 @@ from support.waiting import wait_until
 
 import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
-from millstream.broker.extensions.console.groups.share_offsets import alter_request
+from millstream.broker.client.share_groups import set_start_offsets
 from millstream.broker.tools.cli.app import run
-from millstream.protocol.messages.share_groups import AlterShareGroupOffsetsResponse
 
 pytestmark = pytest.mark.slow
 
@@ -109,8 +108,7 @@ def test_share_group_that_has_not_read_yet_lags_if_it_begins_at_the_first_record
         == 0
     )
     with closing(Client(Bootstrap(parse_addresses(cluster.bootstrap), DEADLINE_S))) as client:
-        request = alter_request("unstarted", {"unstarted": {1: -1}})
-        client.coordinator("unstarted").send(request, AlterShareGroupOffsetsResponse)
+        set_start_offsets(client, "unstarted", {("unstarted", 1): -1})
     assert [each["lag"] for each in console.view("/groups/unstarted")["partitions"]] == [0, None, 0]
 
     assert run(["configs", "alter", "group", "unstarted", "--set", "share.auto.offset.reset=earliest", *address]) == 0

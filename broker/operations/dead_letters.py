@@ -12,6 +12,9 @@ before it are back. Its metadata is JSON:
 
 A run may end at any time. The next one then reads the target from `from_offset` on. It finds the pending letters that
 were written by their header `redrive-from`, and repeats the others. So no letter is lost, and none is written twice.
+
+Only one run writes at a time, because it must be the only member of that group. The membership of a killed run ends
+with its session.
 """
 
 from __future__ import annotations
@@ -22,14 +25,15 @@ import time
 import zlib
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.errors import ClientError, Unreachable
+from millstream.broker.client.group_consumer import REJOIN_CODES, SESSION_TIMEOUT_MS, Membership
 from millstream.broker.client.offsets import (
-    commit_offsets,
     committed_end,
     committed_with_metadata,
     end_offsets,
@@ -37,7 +41,8 @@ from millstream.broker.client.offsets import (
 )
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.share_groups import share_offsets
-from millstream.protocol import KafkaError, TopicPartition
+from millstream.broker.platform.real_time import monotonic_s
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.share_groups import DEAD_LETTER_HEADER_PREFIX
 from millstream.protocol.records import Header, Record
@@ -58,6 +63,8 @@ ORIGINAL_BYTES = 64 * 1024
 # The retention of the committed offsets that store a redrive's progress. They must outlive the dead letters, or a later
 # redrive would write the same letters back again.
 PROGRESS_RETENTION_MS = 10 * 365 * 24 * 3600 * 1000
+# How long a run waits for another one. That outlasts the session of a killed run.
+WAIT_S = SESSION_TIMEOUT_MS / 1000 + 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,9 +156,10 @@ class Outcome:
 
 
 class DeadLetterQueue:
-    """The dead letters of `group` in a topic."""
+    """The dead letters of `group` in a topic. To give them back, get it from `redriving`."""
 
-    def __init__(self, client: Client, group: str, topic: str) -> None:
+    def __init__(self, client: Client, group: str, topic: str, member: Membership | None = None) -> None:
+        self._member = member
         self._client = client
         self._group = group
         self._progress_group = group + PROGRESS_SUFFIX
@@ -235,7 +243,6 @@ class DeadLetterQueue:
         outcome.refused += [(letter, NO_COPY) for letter in letters if letter.number not in records]
         if not records:
             return
-        self._require_no_other_run(queue)
         position = self._positions[queue]
         # A second dead letter for the same record is marked as done without a write. An interruption cannot lose the
         # record, because the first letter is only marked as done once it has been written back.
@@ -345,18 +352,53 @@ class DeadLetterQueue:
                 f"too many single letters of {queue[0]}-{queue[1]} are back to remember them: give back the earlier "
                 "ones first, without a filter"
             )
-        commit_offsets(
-            self._client,
-            self._progress_group,
-            {queue: position.offset},
-            metadata=metadata,
-            retention_ms=PROGRESS_RETENTION_MS,
-        )
+        assert self._member is not None, "only the queue of `redriving` may write"
+        try:
+            self._member.heartbeat()
+            self._member.commit({queue: position.offset}, metadata, PROGRESS_RETENTION_MS)
+        except KafkaError as error:
+            if error.code not in REJOIN_CODES:
+                raise
+            # The session has ended during a long search or write. Go on, unless another run has come between.
+            _join_alone(self._client, self._member, self._group)
+            stored = committed_with_metadata(self._client, self._progress_group)
+            if stored not in (self._known, self._known | {queue: (position.offset, metadata)}):
+                raise _other_run(self._group) from None
+            self._member.commit({queue: position.offset}, metadata, PROGRESS_RETENTION_MS)
         self._known[queue] = (position.offset, metadata)
 
-    def _require_no_other_run(self, queue: TopicPartition) -> None:
-        if committed_with_metadata(self._client, self._progress_group).get(queue) != self._known.get(queue):
-            raise ClientError(f"the dead letters of {self._group} are also being given back by another command")
+
+@contextmanager
+def redriving(client: Client, group: str, topic: str) -> Iterator[DeadLetterQueue]:
+    """The dead letters, which nobody else gives back meanwhile. Raises ClientError if another run does not end soon."""
+    client.partitions(topic)  # a mistyped name must not create a group
+    member = Membership(client, group + PROGRESS_SUFFIX, topic, alone=True)
+    try:
+        _join_alone(client, member, group)
+        yield DeadLetterQueue(client, group, topic, member)
+    finally:
+        client.disconnect()  # Ctrl-C may have interrupted a request
+        with suppress(ClientError, KafkaError):
+            member.leave()
+
+
+def _join_alone(client: Client, member: Membership, group: str) -> None:
+    deadline_s = monotonic_s() + WAIT_S
+    while True:
+        try:
+            member.join()
+            return
+        except KafkaError as error:
+            if error.code is not ErrorCode.INCONSISTENT_GROUP_PROTOCOL:
+                raise
+        member.leave()  # the coordinator may have given it an id, and would let the other run wait for it
+        if monotonic_s() > deadline_s:
+            raise _other_run(group)
+        client.pause()
+
+
+def _other_run(group: str) -> ClientError:
+    return ClientError(f"the dead letters of {group} are also being given back by another command or console")
 
 
 def _repeated(letters: Iterable[DeadLetter], records: Mapping[int, Record]) -> set[int]:

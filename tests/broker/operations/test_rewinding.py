@@ -11,8 +11,8 @@ from support.share_groups.wire import Leader
 
 import millstream
 from millstream.broker.client.offsets import CommittedOffset, commit_offsets, committed_in_full, end_offsets
-from millstream.broker.client.rewinding import Rewound, rewind_positions
 from millstream.broker.client.share_groups import set_start_offsets
+from millstream.broker.operations.rewinding import Rewound, rewind_positions
 
 pytestmark = pytest.mark.slow
 END = 10
