@@ -118,8 +118,12 @@ class _Batches:
         """The batch to send. It gets no further records, because a retry must send the same ones."""
         batch = self.queues[partition][0]
         if self._open.get(partition) is batch:
-            del self._open[partition]
+            self.close(partition)
         return batch
+
+    def close(self, partition: int) -> None:
+        """Let the next record of a partition begin a batch."""
+        self._open.pop(partition, None)
 
     def remove_first(self, partition: int) -> None:
         self.queues[partition].popleft()

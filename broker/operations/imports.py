@@ -15,6 +15,7 @@ Otherwise it counts as the same, so the copy of a topic whose producers choose p
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Container
 from contextlib import suppress
 from dataclasses import dataclass
@@ -26,6 +27,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.new_records import NewRecords
 from millstream.broker.client.producer import Producer
+from millstream.broker.operations.old_records import TopicRetentionCheck
 from millstream.broker.operations.partitioners import Partitioner, Sample, TopicKeys, proof_of
 from millstream.protocol import KafkaError
 
@@ -128,12 +130,25 @@ class Placement:
 
 
 class Import(Producer):
-    """A producer with the `placement` for its topic. Pass each block through that before you add it."""
+    """A producer with the `placement` for its topic. Pass each block through that before you add it.
+
+    Then pass the blocks through `retention`, if they can have timestamps."""
 
     def __init__(self, client: Client, topic: str, wish: Wish, **options: Any) -> None:
         """`options` are those of `Producer`."""
         super().__init__(client, topic, **options)
         self.placement = Placement(self._partition_count, wish, client, topic)
+        self.retention = TopicRetentionCheck(client, topic, self._partition_count, self._fixed_partition)
+
+    def add_all(self, records: NewRecords) -> None:
+        ends = self.retention.batch_ends
+        while ends and records.numbers and ends[0][0] <= records.numbers[-1]:
+            number, partition = ends.pop(0)
+            index = bisect_right(records.numbers, number)
+            super().add_all(records.part(0, index))
+            self._batches.close(partition)
+            records = records.part(index, len(records.numbers))
+        super().add_all(records)
 
     def write(self, records: NewRecords) -> None:
         """Place and write one block. Raises UnknownPartition before it writes anything, or what `flush` raises."""

@@ -7,22 +7,19 @@ comes from timestamps, and not from the arrival of records. So retention can del
 from __future__ import annotations
 
 import math
-import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.offsets import first_offsets, offsets_at
+from millstream.broker.client.offsets import segment_reports
 from millstream.broker.client.segment_reports import SegmentReport
+from millstream.broker.topic_names import name_some
 from millstream.protocol import KafkaError
 
 POLICY, RETENTION, RETENTION_BYTES = "cleanup.policy", "retention.ms", "retention.bytes"
-TIMESTAMP_TYPE = "message.timestamp.type"
-# Kafka's default. It is assumed if the user may not read the settings.
 DEFAULT_RETENTION_MS = 7 * 24 * 3600 * 1000
-NAMED_MAX = 10
 # Tools write numbers from here on for "no limit".
 UNLIMITED = 2**62
 
@@ -59,93 +56,22 @@ def kept_offset(report: SegmentReport, limits: Limits, in_ms: float = 0) -> int:
     return kept
 
 
-class RetentionCheck:
-    """Checks the timestamps that a producer gives to the records of a topic. It reads the settings when needed."""
-
-    def __init__(self, client: Client, topic: str) -> None:
-        self._client, self._topic = client, topic
-        self._kept_from_ms: int | None = None
-        self._refusal = old_timestamp_refusal(topic)
-
-    def refusal(self, timestamp: int) -> str:
-        """Why a record with this timestamp must not be written, and how to keep it. "" if retention keeps it."""
-        if self._kept_from_ms is None:
-            self._kept_from_ms = self._read()
-        return self._refusal if 0 <= timestamp < self._kept_from_ms else ""
-
-    def refused_among(self, numbers: Sequence[int], timestamps: Sequence[int | None]) -> tuple[int, str] | None:
-        """The number of the first record that must not be written, and the reason. None if there is none."""
-        given = [each for each in timestamps if each is not None and each >= 0]
-        if given and self.refusal(min(given)):
-            for number, timestamp in zip(numbers, timestamps, strict=True):
-                if timestamp is not None and (reason := self.refusal(timestamp)):
-                    return number, reason
-        return None
-
-    def _read(self) -> int:
-        try:
-            settings = _settings(self._client, [self._topic]).get(self._topic, {})
-        except (ClientError, KafkaError):
-            self._refusal = (
-                f"the timestamp is older than the default retention, and retention.ms of {self._topic} cannot be read, "
-                "so the record could be deleted within minutes. Ask for DESCRIBE_CONFIGS on the topic, or remove the "
-                "timestamps"
-            )
-            return _now_ms() - DEFAULT_RETENTION_MS
-        return oldest_writable_ms(settings, _now_ms())
-
-
-def oldest_writable_ms(settings: Mapping[str, str | None], now_ms: int) -> int:
-    """The oldest timestamp that a new record may have in a topic with these settings. 0 if any will do."""
-    return 0 if (settings.get(TIMESTAMP_TYPE) or "").strip() == "LogAppendTime" else kept_from_ms(settings, now_ms)
-
-
-def old_timestamp_refusal(topic: str) -> str:
-    return (
-        f"the timestamp is older than retention.ms of {topic}, so the record would be deleted within minutes. Remove "
-        f"the timestamps, or first run `millstream configs alter topic {topic} --set retention.ms=-1`"
-    )
-
-
 def stored_records_warning(client: Client, topics: Sequence[str]) -> str:
-    """A sentence about the topics that begin with records older than their retention. Empty if there are none."""
+    """A sentence about the copies of a mirror that lose records to their own retention.ms. Empty if there are none."""
     try:
-        old = sorted(set(_with_old_records(client, topics))) if topics else []
+        described = describe_topics_configs(client, topics, keys=[POLICY, RETENTION])
+        limits = {topic: Limits.of({name: it.value for name, it in each.items()}) for topic, each in described.items()}
+        limited = [topic for topic in limits if limits[topic].age_ms < math.inf]
+        found = client.topics(limited) if limited else []
+        partitions = [(one.name or "", each.partition_index) for one in found for each in one.partitions]
+        reports = segment_reports(client, partitions)
     except (ClientError, KafkaError) as error:
         return f"it is not known whether retention deletes copied records: {error}"
-    return old_records_warning(old) if old else ""
-
-
-def old_records_warning(topics: Sequence[str]) -> str:
-    names = ", ".join(topics[:NAMED_MAX]) + (f" and {len(topics) - NAMED_MAX} more" if topics[NAMED_MAX:] else "")
-    return (
-        f"records of {names} are older than retention.ms, so retention may delete them within minutes. To "
-        f"keep them: `millstream configs alter topic {topics[0]} --set retention.ms=-1`"
-    )
-
-
-def _with_old_records(client: Client, topics: Sequence[str]) -> Iterator[str]:
-    by_time: dict[int, list[str]] = {}
-    now_ms = _now_ms()
-    for topic, settings in _settings(client, topics).items():
-        if time_ms := kept_from_ms(settings, now_ms):
-            by_time.setdefault(time_ms, []).append(topic)
-    for time_ms, names in by_time.items():
-        described = client.metadata(names).topics
-        led = client.with_leader((one.name or "", each.partition_index) for one in described for each in one.partitions)
-        first, kept = first_offsets(client, led), offsets_at(client, led, time_ms)
-        yield from (one[0] for one in led if first[one] < kept[one])
-
-
-def _settings(client: Client, topics: Sequence[str]) -> dict[str, dict[str, str]]:
-    described = describe_topics_configs(client, topics, keys=[POLICY, RETENTION, TIMESTAMP_TYPE])
-    return {topic: {name: each.value or "" for name, each in configs.items()} for topic, configs in described.items()}
-
-
-def kept_from_ms(settings: Mapping[str, str | None], now_ms: int) -> int:
-    """The oldest timestamp that retention keeps. 0 if records never expire."""
-    return int(max(0, now_ms - Limits.of(settings).age_ms))
-
-
-def _now_ms() -> int:
-    return time.time_ns() // 1_000_000
+    old = {one[0] for one, each in reports.items() if kept_offset(each, limits[one[0]]) > each.start_offset}
+    if old:
+        return (
+            f"records of {name_some(sorted(old))} are older than retention.ms, so retention deletes them within "
+            f"minutes. To keep them: `millstream configs alter topic {min(old)} --set retention.ms=-1`"
+        )
+    unknown = sorted({one[0] for one in partitions if one not in reports})
+    return f"it is not known whether retention deletes copied records of {name_some(unknown)}" if unknown else ""

@@ -27,7 +27,7 @@ from millstream.protocol.records import Header
 if TYPE_CHECKING:
     from millstream.broker.extensions.schemas.values.doubts import DoubtReport
     from millstream.broker.extensions.schemas.values.encoding import Encoder
-    from millstream.broker.operations.retention import RetentionCheck
+    from millstream.broker.operations.old_records import RetentionCheck
 
 INTEGER_MAX = 2**63 - 1
 FIELDS = {"key", "key_base64", "value", "value_base64", "headers", "partition", "timestamp", "offset"}
@@ -241,17 +241,15 @@ def _decode_base64(text: Any, name: str) -> bytes:
     return base64.b64decode(text, validate=True)
 
 
-def first_too_old(lines: Lines, retention: RetentionCheck) -> tuple[int, str] | None:
-    """`RetentionCheck.refused_among` for JSON lines, without encoding their records.
+def has_old_record(lines: Lines, retention: RetentionCheck) -> bool:
+    """Whether a JSON line may be older than the retention. It encodes no record.
 
     Raises InvalidLine for a line whose JSON is unfinished, as at the end of a file that was cut."""
     usual = usual_timestamps(lines.texts)
     for number, line in zip(lines.numbers, lines.texts, strict=True) if usual is None else ():
         if is_unfinished_json(line):
             raise InvalidLine(number, UNFINISHED)
-    if usual is not None and not any(map(retention.refusal, usual)):
-        return None
-    return retention.refused_among(lines.numbers, list(map(_timestamp_of, lines.texts)))
+    return any(map(retention.is_old, map(_timestamp_of, lines.texts) if usual is None else usual))
 
 
 def _timestamp_of(line: bytes) -> int:

@@ -8,6 +8,7 @@ import time
 from array import array
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 from millstream.broker.client.errors import ClientError
@@ -23,8 +24,8 @@ from millstream.broker.extensions.schemas.values.framing import SIDES
 from millstream.broker.extensions.setup.description import AS_WRITTEN, Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.subjects import NO_ID
 from millstream.broker.operations.imports import Placement, Wish
+from millstream.broker.operations.old_records import RetentionCheck, TooOld
 from millstream.broker.operations.partitioners import Partitioner
-from millstream.broker.operations.retention import oldest_writable_ms
 from millstream.protocol.records import Record, build_batch
 
 # The limits of a records file. A run that writes the records has all of them in memory, so that they fit their digest
@@ -83,11 +84,11 @@ class PackedRecords:
 
 
 class _TopicRules:
-    """Which records a topic with these settings accepts and keeps."""
+    """Which records a topic with these settings accepts."""
 
     def __init__(self, settings: Settings, now_ms: int) -> None:
         self._needs_keys, self._bytes_max = is_compacted(settings), message_bytes_max(settings)
-        self._times, self._kept_from_ms = range(2**63), oldest_writable_ms(settings, now_ms)
+        self._times = range(2**63)
         if (settings.get("message.timestamp.type") or "").strip() == "LogAppendTime":
             return
         before, after = (int(settings.get(f"message.timestamp.{side}.max.ms") or 2**63) for side in ("before", "after"))
@@ -100,11 +101,6 @@ class _TopicRules:
             return f"the record is larger than the topic's max.message.bytes={self._bytes_max}"
         if record.timestamp not in self._times:
             return "the timestamp is outside message.timestamp.before.max.ms or .after.max.ms of the topic"
-        if record.timestamp < self._kept_from_ms:
-            return (
-                "the timestamp is older than the topic's retention, so the record would be deleted within minutes. Set "
-                "`retention.ms: -1` for the topic, or remove the timestamps"
-            )
         return None
 
 
@@ -129,14 +125,22 @@ def read_records(
     counts: Counter[int] = Counter()
     digest = hashlib.sha256()
     now_ms, size_bytes = time.time_ns() // 1_000_000, 0
-    rules = _TopicRules(settings, now_ms)
+    rules, retention = _TopicRules(settings, now_ms), RetentionCheck(settings, partitions)
     warnings: list[str] = []
     wrong: list[InvalidLine] = []
 
     def refuse(error: InvalidLine) -> None:
         wrong[:] = [min([*wrong, error], key=lambda each: each.number)]
 
+    @contextmanager
+    def refusing_old() -> Iterator[None]:
+        try:
+            yield
+        except TooOld as error:
+            refuse(InvalidLine(error.number, str(error)))
+
     for lines, records in _parsed(file, encoders, partitions, warnings.append, refuse):
+        placed = []
         texts = dict(zip(lines.numbers, lines.texts, strict=True))
         for number, key, value, headers, partition, timestamp in zip(*records, strict=True):
             if partition is None and key is not None:
@@ -149,8 +153,13 @@ def read_records(
             if into is not None:
                 into[partition].append(record)
             counts[partition] += 1
+            placed.append(partition)
             digest.update(b"%d %b\n" % (partition, texts[number]))
             size_bytes += len(texts[number])
+        with refusing_old():
+            retention.add(records._replace(partitions=placed))
+    with refusing_old():
+        retention.end()
     refusal = file.refusal or (SetupError(Place(file.path, wrong[0].number), str(wrong[0])) if wrong else None)
     return FileSummary(file.path, counts, digest.digest(), refusal, warnings)
 

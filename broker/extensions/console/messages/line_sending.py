@@ -35,8 +35,8 @@ from millstream.broker.extensions.schemas.values.framing import SIDES, Framed, S
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.imports import Import, Origin, Wish
+from millstream.broker.operations.old_records import TooOld
 from millstream.broker.operations.partitioners import Partitioner, UnknownPartition
-from millstream.broker.operations.retention import RetentionCheck
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
 from millstream.broker.text import count_text, marked_encoding
 from millstream.protocol.errors import KafkaError
@@ -250,15 +250,15 @@ def _naming_the_line() -> Iterator[None]:
 
 def _send(client: Client, topic: str, records: Records, wish: Wish, origin: Origin | None) -> int:
     """Returns how many messages were written. Nothing is sent if one is too old, or if its partition is unknown."""
-    retention = RetentionCheck(client, topic)
-    with _naming_the_line():
-        for block in records:
-            if refused := retention.refused_among(block.numbers, block.timestamps):
-                raise InvalidLine(*refused)
     producer = Import(client, topic, wish, send_bytes_max=FIRST_SEND_BYTES)
     producer.placement.origin = origin
     try:
         records = _Packed(NewRecords, map(producer.placement.place, records))
+        for block in records:
+            producer.retention.add(block)
+        producer.retention.end()
+    except TooOld as error:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {error.number}: {error}") from None
     except UnknownPartition as error:
         raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {error.number}: {error}. {_CHOOSE}") from None
     try:

@@ -25,6 +25,7 @@ from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.consumer import Progress, consume, fetch_batch, fetch_once
 from millstream.broker.client.errors import check
 from millstream.broker.client.mirrors import LATE, TABLE_TOPIC, Outcome, Skipped
+from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.client.sites import SITE_TOPICS
 from millstream.broker.client.transactional_producer import TransactionalProducer, encode_records
@@ -34,7 +35,8 @@ from millstream.broker.extensions.mirrors.outgoing.topics import BATCH_LIMIT, pa
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.sync.remarks import name_first
 from millstream.broker.metadata_log import uuid_text
-from millstream.broker.operations.retention import POLICY, RetentionCheck
+from millstream.broker.operations.old_records import TooOld, TopicRetentionCheck
+from millstream.broker.operations.retention import POLICY
 from millstream.protocol import ErrorCode, TopicPartition
 from millstream.protocol.messages.fetch import PartitionData
 from millstream.protocol.records import BatchHeader, Record
@@ -119,19 +121,18 @@ class LateRecords:
             if not accept_loss and self._may_overwrite(tail, producer.producer_id):
                 outcome.refusals.append(f"{tail.source}: {OVERWRITES}")
                 continue
-            retention = RetentionCheck(self._own, tail.target[0])
-            for records, position in self._read(tail):
-                if not accept_loss and any(retention.refusal(each.timestamp) for each in records):
-                    outcome.refusals.append(f"{tail.source}: {EXPIRED.format(tail.target[0])}")
-                    break
-                written, refusal = self._append(producer, tail, records, position)
-                outcome.appended += written
-                if refusal:
-                    outcome.refusals.append(f"{tail.source}: {refusal}")
-                    break
-                if time.monotonic() > until_s:
-                    outcome.has_more = True
-                    return outcome
+            try:
+                for records, position in self._read(tail) if accept_loss else self._within_retention(tail):
+                    written, refusal = self._append(producer, tail, records, position)
+                    outcome.appended += written
+                    if refusal:
+                        outcome.refusals.append(f"{tail.source}: {refusal}")
+                        break
+                    if time.monotonic() > until_s:
+                        outcome.has_more = True
+                        return outcome
+            except TooOld:
+                outcome.refusals.append(f"{tail.source}: {EXPIRED.format(tail.target[0])}")
         return outcome
 
     def _may_overwrite(self, tail: Tail, own_producer_id: int) -> bool:
@@ -147,6 +148,16 @@ class LateRecords:
         )
         has_newer = any(records for _, records in consume(self._own, newer))
         return has_newer and any(records for records, _ in self._read(tail))
+
+    def _within_retention(self, tail: Tail) -> Iterator[tuple[list[Record], int]]:
+        """`_read` for records that retention keeps here. Raises TooOld."""
+
+        def as_new(records: list[Record]) -> NewRecords:
+            return NewRecords.of(NewRecord(it.offset, it.key, it.value, timestamp=it.timestamp) for it in records)
+
+        topic, index = tail.target
+        check = TopicRetentionCheck(self._own, topic, index + 1, index)
+        return (block for block, _ in check.passed((each, as_new(each[0])) for each in self._read(tail)))
 
     def _append(
         self, producer: TransactionalProducer, tail: Tail, records: list[Record], position: int

@@ -23,8 +23,8 @@ from millstream.broker.extensions.record_files.lines import LineLimit
 from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS, Encoders, Parser, Reporter, each_line, parsed
 from millstream.broker.extensions.record_files.value_lines import ValueRules
 from millstream.broker.operations.imports import Import, Wish
+from millstream.broker.operations.old_records import RetentionCheck
 from millstream.broker.operations.partitioners import Partitioner
-from millstream.broker.operations.retention import RetentionCheck
 from millstream.broker.platform.heap import keep_freed_memory
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import (
@@ -236,7 +236,7 @@ def produce(
         )
         if partition is None:
             parse = placing(parse, producer.placement, CHOOSE_PARTITION)
-        retention = RetentionCheck(client, topic) if format is InputFormat.JSON and not accept_loss else None
+        retention = producer.retention if format is InputFormat.JSON and not accept_loss else None
         source = Source(file, value_file or [], checks, partial(_line_limit, client, topic, compression), skip_lines)
         _import(
             source, with_headers(parse, headers) if headers else parse, producer, retention, has_trial=not is_other_tool
@@ -258,8 +258,8 @@ def _import(
     keep_freed_memory()
     writer = LineImport(producer)
     if has_trial and source.file is not None and os.path.isfile(source.file):
-        writer.check(source.trial(retention))
-        source, retention = source.after_trial(), None
+        writer.check(source.trial(parse, retention))
+        source = source.after_trial()
     blocks = (each for lines in source.blocks(before_wait=writer.flush) for each in parsed(lines, parse))
     with progress_bar("Producing", total=os.path.getsize(source.file) if source.file else None) as advance:
         writer.write(blocks if retention is None else within_retention(blocks, retention), advance)

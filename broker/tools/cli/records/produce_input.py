@@ -12,8 +12,8 @@ from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.extensions.record_files.line_checks import InvalidLine, LineChecks, Lines
 from millstream.broker.extensions.record_files.lines import LINE_BYTES_MAX, LineLimit, UnreadableLine, read_lines
-from millstream.broker.extensions.record_files.parsing import Parser
-from millstream.broker.operations.retention import RetentionCheck
+from millstream.broker.extensions.record_files.parsing import Parser, parsed
+from millstream.broker.operations.old_records import RetentionCheck, TooOld
 from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.protocol.records import Header
 
@@ -33,16 +33,22 @@ class Source:
             return self._skipping(_whole_files(self.value_files, self.limit()))
         return self._skipping(read_lines(self.file, self.checks, self.limit, before_wait))
 
-    def trial(self, retention: RetentionCheck | None) -> Iterator[Lines]:
-        """Read a regular file in advance, without warnings. `retention` is for lines of JSON."""
-        is_decoded = retention is not None
+    def trial(self, parse: Parser, retention: RetentionCheck | None) -> Iterator[Lines]:
+        """Read a regular file in advance, without warnings. `retention` is for lines of JSON.
+
+        Only a file with old records is parsed in advance, because their partitions decide whether they stay."""
+        is_decoded, has_old = retention is not None, False
         checks = self.checks and replace(self.checks, warn=lambda sentence: None, warns=False, is_decoded=is_decoded)
         for lines in self._skipping(read_lines(self.file, checks, self.limit)):
             if retention is not None:
-                from millstream.broker.extensions.record_files.json_import import first_too_old
+                from millstream.broker.extensions.record_files.json_import import has_old_record
 
-                _refuse_old(first_too_old(lines, retention))
+                has_old |= has_old_record(lines, retention)
             yield lines
+        if retention is not None and has_old:
+            again = replace(self, checks=checks).after_trial().blocks(before_wait=lambda: None)
+            blocks = within_retention((each for lines in again for each in parsed(lines, parse)), retention)
+            yield from (lines for lines, _ in blocks)
 
     def after_trial(self) -> Source:
         return replace(self, checks=self.checks and replace(self.checks, refuses=False))
@@ -64,15 +70,10 @@ def with_headers(parse: Parser, headers: Sequence[Header]) -> Parser:
 def within_retention(
     blocks: Iterator[tuple[Lines, NewRecords]], retention: RetentionCheck
 ) -> Iterator[tuple[Lines, NewRecords]]:
-    """A record that is too old refuses its whole block."""
-    for lines, records in blocks:
-        _refuse_old(retention.refused_among(records.numbers, records.timestamps))
-        yield lines, records
-
-
-def _refuse_old(refused: tuple[int, str] | None) -> None:
-    if refused is not None:
-        raise InvalidLine(refused[0], f"{refused[1]}. To write it nevertheless, add --accept-loss")
+    try:
+        yield from retention.passed(blocks)
+    except TooOld as error:
+        raise InvalidLine(error.number, f"{error}. To write it nevertheless, add --accept-loss") from None
 
 
 class ConsoleReader:

@@ -266,12 +266,12 @@ def test_fragments_of_json_are_refused(node, console, topic):
 def test_import_is_refused_only_if_retention_would_delete_a_record(node, console, topic, retention_ms, count):
     node.create(topic, configs={"retention.ms": retention_ms})
     old = json.dumps({"value": "B", "timestamp": int(time.time() - 2 * 86_400) * 1000})
-    form = {"lines": f'{{"value": "A"}}\n{old}', "format": "json"}
+    form = {"lines": f"{old}\n{old}", "format": "json"}
 
     if count:
         console.change(f"/topics/{topic}/lines", **form)
     else:
-        assert "Line 2: the timestamp is older than retention.ms" in console.refusal(f"/topics/{topic}/lines", form)[1]
+        assert "Line 1: the timestamp is older than retention.ms" in console.refusal(f"/topics/{topic}/lines", form)[1]
     assert len(node.read(topic)) == count
 
 

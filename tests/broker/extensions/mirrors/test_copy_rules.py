@@ -9,10 +9,12 @@ from support.waiting import wait_until
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import AlterMirror, ChangeTopics, DeleteMirror, PlanMirror
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
+from millstream.broker.client.requests import delete_records_request
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
 from millstream.broker.client.topics import add_partitions, delete_topic
 from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.mirrors.verify.comparison import Verifier
+from millstream.protocol.messages.topics import DeleteRecordsResponse
 
 
 @pytest.fixture(scope="module")
@@ -129,11 +131,15 @@ def test_late_record_overwrites_a_newer_value_only_on_request(there, here, mirro
     assert mirror.send(ChangeTopics(NAME, "copy-late", accept_loss=True)).appended == 1 - appended
 
 
-@pytest.mark.parametrize(("age_days", "appended"), [(8, 0), (6, 1)])
-def test_late_record_that_retention_deletes_is_appended_only_on_request(there, mirror, topic, age_days, appended):
+@pytest.mark.parametrize(("is_emptied", "age_days", "appended"), [(True, 8, 0), (True, 6, 1), (False, 8, 1)])
+def test_late_record_that_retention_deletes_is_appended_only_on_request(
+    there, here, mirror, topic, is_emptied, age_days, appended
+):
     there.create(topic, "a")
     mirror.follow()
     mirror.stop("failover", topic)
+    if is_emptied:
+        here.client.send_to_any(delete_records_request({(topic, 0): -1}, timeout_ms=9999), DeleteRecordsResponse)
     there.write(topic, "b", timestamp=NOW_MS - age_days * 86_400_000)
 
     outcome = mirror.change("copy-late")

@@ -169,14 +169,14 @@ def test_recovered_node_gets_the_users_of_the_file_and_keeps_its_records(file, s
     file.write_text(SETUP + INTERN)
     broker = start_broker({"setup.file": str(file)})
     broker.stop()
-    file.write_text(SETUP.replace("60000000", "7") + INTERN)
+    file.write_text(SETUP.replace("cleanup.policy: compact", "cleanup.policy: delete, retention.ms: 7") + INTERN)
     shutil.rmtree(broker.data_directory / "metadata")
     assert run(["recover", "--data", str(broker.data_directory)]) == 0
 
     broker.start()
 
     assert "intern" in shown(broker, capfd, "users list")
-    assert '"value": "-1"' in shown(broker, capfd, "configs describe topic orders --key retention.ms")
+    assert '"value": "-1"' in shown(broker, capfd, "configs describe topic prices --key retention.ms")
 
 
 def test_old_seed_data_is_refused_early_only_in_a_new_cluster(file, tmp_path):

@@ -293,11 +293,10 @@ def test_blank_last_line_stays_for_tombstones(saved):
     ],
 )
 def test_old_record_is_refused_if_retention_deletes_it(saved, settings, is_deleted):
-    file = saved(
-        '{"key": "a", "value": "new"}\n{"key": "b", "value": "old", "timestamp": 1600000000000}', kind=InputFormat.JSON
-    )
+    new, old = '"key": "a", "partition": 0', '"key": "b", "partition": 1, "timestamp": 1600000000000'
+    file = saved(f'{{{new}, "value": "new"}}\n{{{old}, "value": "old"}}', kind=InputFormat.JSON)
 
-    summary = read_records(file, NO_SCHEMAS, 1, {"retention.ms": "604800000", **settings})
+    summary = read_records(file, NO_SCHEMAS, 2, {"retention.ms": "604800000", **settings})
 
     assert str(summary.refusal or "").partition(": ")[0] == (f"{file.path}, line 2" if is_deleted else "")
 
