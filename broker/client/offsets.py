@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -50,6 +51,7 @@ HAS_MEMBERS = (
     ErrorCode.STALE_MEMBER_EPOCH,
     ErrorCode.NON_EMPTY_GROUP,
 )
+MOVED_ATTEMPTS_MAX = 30
 _LEADER_MOVES = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 _END_UNKNOWN = (
     "the new leader does not know the end offset yet. This lasts while the partition has fewer in-sync replicas than "
@@ -132,8 +134,8 @@ def segment_reports(client: Client, partitions: Iterable[TopicPartition]) -> dic
 def _available(
     client: Client, partitions: Iterable[TopicPartition], timestamp: int, tags: list[tuple[int, bytes]]
 ) -> dict[TopicPartition, ListOffsetsPartitionResponse]:
-    """Only a leader that has moved is waited for."""
-    waiting = dict.fromkeys(partitions)
+    """Only a leader that has moved is waited for, and only briefly."""
+    waiting, attempts = dict.fromkeys(partitions), itertools.count(1)
     found: dict[TopicPartition, ListOffsetsPartitionResponse] = {}
 
     def ask() -> None:
@@ -160,7 +162,7 @@ def _available(
                         moved.append((answered.name, result.partition_index))
         waiting.clear()
         waiting.update(dict.fromkeys(moved))
-        if moved:
+        if moved and next(attempts) < MOVED_ATTEMPTS_MAX:
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
     with suppress(KafkaError):

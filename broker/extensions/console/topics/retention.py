@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import math
 from dataclasses import dataclass
 
 from millstream.broker.extensions.console.gateway.visitor import Visitor
-from millstream.broker.extensions.console.rendering.layout import UNLIMITED
+from millstream.broker.operations.retention import POLICY, RETENTION, RETENTION_BYTES, Limits
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,15 +20,9 @@ class Retention:
     def is_compacted(self) -> bool:
         return "compact" in self.cleanup_policy
 
-    def limits(self) -> tuple[float, float]:
-        """The age in milliseconds and the size in bytes from which on records are deleted. Infinite without a limit."""
-        if "delete" not in self.cleanup_policy:
-            return math.inf, math.inf
-        return _limit(self.retention_ms), _limit(self.retention_bytes)
-
-
-def _limit(value: int) -> float:
-    return value if 0 <= value < UNLIMITED else math.inf
+    def limits(self) -> Limits:
+        texts = self.cleanup_policy, str(self.retention_ms), str(self.retention_bytes)
+        return Limits.of(dict(zip((POLICY, RETENTION, RETENTION_BYTES), texts, strict=True)))
 
 
 def topic_retention(visitor: Visitor, topic: str) -> Retention | None:
