@@ -14,6 +14,8 @@ _ISO_8601 = re.compile(
     r"(?:[Tt_ ](\d\d(?::?\d\d(?::?\d\d(?:[.,]\d+)?)?)?) ?([Zz]|[-+]\d\d(?::?\d\d)?)?)?",
     re.ASCII,
 )
+# The zones in which the console shows times, such as UTC and GMT+5:30.
+_NAMED_ZONE = re.compile(r" (?:UTC|GMT([-+])(\d\d?)(:\d\d)?)$", re.ASCII)
 _EPOCH = datetime.datetime.fromtimestamp(0, datetime.UTC)
 # Numbers that probably count seconds: from 1973 to 5138. As milliseconds, they would be before March 1973.
 _PROBABLY_SECONDS = range(10**8, 10**11)
@@ -36,7 +38,7 @@ def check_milliseconds(time_ms: int) -> int:
 
 def iso_milliseconds(text: str) -> int:
     """Parse an ISO 8601 time. The default time zone is UTC."""
-    match = _ISO_8601.fullmatch(text.strip())
+    match = _ISO_8601.fullmatch(_NAMED_ZONE.sub(_as_offset, text.strip()))
     try:
         if match is None:
             raise ValueError(text)
@@ -50,3 +52,7 @@ def iso_milliseconds(text: str) -> int:
     if moment < _EPOCH:
         raise ValueError("is before 1970")
     return round(moment.timestamp() * 1000)
+
+
+def _as_offset(zone: re.Match[str]) -> str:
+    return f"{zone[1]}{zone[2]:0>2}{zone[3] or ''}" if zone[1] else "Z"

@@ -4,9 +4,10 @@
 // A script may not send requests to an address with a login, which people put into the one that they open.
 const plain = (address) => Object.assign(new URL(address, location), { username: "", password: "" });
 
-// Pages have UTC. Each time gets the name of its zone, which changes with daylight saving time.
-const zoneNames = new Intl.DateTimeFormat("en", { timeZoneName: "short" });
-const zoneName = (date) => zoneNames.formatToParts(date).find((part) => part.type === "timeZoneName").value;
+// Pages have UTC. Each time gets the offset of its zone, such as GMT-5, so a copy of it means the same everywhere.
+const zoneNames = new Intl.DateTimeFormat("en", { timeZoneName: "shortOffset" });
+const zoneName = (date) =>
+  date.getTimezoneOffset() ? zoneNames.formatToParts(date).find((part) => part.type === "timeZoneName").value : "UTC";
 const localText = (date) =>
   new Date(date - date.getTimezoneOffset() * 60_000).toISOString().replace("T", " ").replace("Z", "");
 const withLocalTimes = (root) => {
@@ -24,18 +25,9 @@ const offsetText = (date) => {
   const minutes = date.getTimezoneOffset();
   return (minutes > 0 ? "-" : "+") + new Date(Math.abs(minutes) * 60_000).toISOString().slice(11, 16);
 };
-// A time that is copied from a page ends with the name of its zone, which the node cannot read.
-const withOffsetForName = (text) => {
-  const [, day, time, name] = /^(\d{4}-\d\d-\d\d) ([\d:.]+) ([A-Z]\S*)$/.exec(text) ?? [];
-  const first = new Date(`${day}T${time}`);
-  if (Number.isNaN(first.getTime())) return text;
-  // When daylight saving time ends, an hour occurs twice, with two names.
-  const date = [first, new Date(first.getTime() + 3_600_000)].find((each) => zoneName(each) === name);
-  return date ? `${day} ${time}${offsetText(date)}` : text;
-};
 const withZone = (text) => {
   const found = /^(\d{4})-?(\d\d)-?(\d\d)(?:[Tt_ ](\d\d)(?::?(\d\d)(?::?\d\d(?:[.,]\d+)?)?)?)?$/.exec(text);
-  if (!found) return withOffsetForName(text);
+  if (!found) return text;
   const [, year, month, day, hour, minute] = found;
   return `${text}${hour ? "" : " 00:00"}${offsetText(new Date(year, month - 1, day, hour ?? 0, minute ?? 0))}`;
 };
@@ -176,6 +168,7 @@ document.addEventListener("submit", async (event) => {
   }
   button.disabled = false;
   form.append(outcome);
+  outcome.scrollIntoView({ block: "nearest" });
 });
 
 // Lists are filtered as one types.
@@ -310,6 +303,22 @@ if (follow) {
     }
     if (events === current) setTimeout(settle, SETTLE_MS, current);
   };
+  // The files of this page get the new rows, too.
+  const extendFiles = () => {
+    const files = document.getElementById("page-files");
+    const [since, before] = [{}, {}];
+    for (const row of list.querySelectorAll("[data-place]")) {
+      const [partition, offset] = row.dataset.place.split(":").map(Number);
+      since[partition] = Math.min(since[partition] ?? offset, offset);
+      before[partition] = Math.max(before[partition] ?? 0, offset + 1);
+    }
+    for (const link of files?.querySelectorAll("a") ?? []) {
+      const target = new URL(link.href);
+      for (const [name, offsets] of Object.entries({ since, before }))
+        target.searchParams.set(name, Object.entries(offsets).map((pair) => pair.join(":")));
+      link.href = target;
+    }
+  };
   const start = () => {
     events = new EventSource(address);
     follow.textContent = "Stop following";
@@ -324,6 +333,7 @@ if (follow) {
         while (list.children.length > SHOWN_MAX) list.lastElementChild.remove();
         list.append(cut);
       }
+      if (html) extendFiles();
       if (summary.textContent !== status) summary.textContent = status;
     };
     events.addEventListener("refused", (event) => stop(JSON.parse(event.data)));
@@ -334,6 +344,8 @@ if (follow) {
     events.onopen = () => (summary.textContent = "Waiting for new messages.");
     settle(events);
   };
+  // A browser has only six connections to a node, so a tab in the background gives its connection up.
+  document.addEventListener("visibilitychange", () => events && (events.close(), document.hidden || start()));
   follow.hidden = false;
   follow.addEventListener("click", () => (events ? stop("Paused. Following continues where it stopped.") : start()));
 }

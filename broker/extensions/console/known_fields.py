@@ -81,7 +81,7 @@ class FormRules:
 _FORMATS = ("format", "key_format", "value_format")
 _ACL = ("principal", "host", "permission", "operation", "resource", "pattern", "name")
 _MESSAGES = (
-    "partition", "offset", "time", "since", "before", "count", "as", "find", "find_in", "committed",
+    "partition", "offset", "time", "until", "since", "before", "count", "as", "find", "find_in", "committed",
     "key", "key_type", "value_type", "fields",
 )  # fmt: skip
 

@@ -325,13 +325,19 @@ class Pages:
         return topic
 
     async def _topic(self, topic: TopicImage, visit: Visit) -> Found:
-        query, visitor = message_query(visit.query), visit.visitor
+        time, until = visit.query.get("time", ""), visit.query.get("until", "")
+        query, visitor = message_query({**visit.query, "time": "", "until": ""}), visit.visitor
+        refusals: list[HttpError] = []
+        try:
+            query = message_query(visit.query)
+        except HttpError as error:  # the page keeps a mistyped time, so that it can be corrected
+            refusals.append(error)
         if query.partition is not None and query.partition >= len(topic.partitions):
             raise HttpError(HTTPStatus.NOT_FOUND, f"topic {topic.name} has no partition {query.partition}")
 
-        refusals: list[HttpError] = []
-
         async def messages_found() -> Messages:
+            if refusals:
+                return Messages(notes=[as_sentence(str(refusals[0]))])
             if not visitor.may(READ_TOPIC, topic.name):
                 return Messages(notes=["You may not read the messages of this topic."])
             try:
@@ -346,8 +352,7 @@ class Pages:
         copying = self.duplicates.progress(topic)
         if copying is not None and visitor.may(DESCRIBE_TOPIC, copying.source):
             details = dataclasses.replace(details, copying=copying)
-        time = visit.query.get("time", "")
-        page = partial(topic_page, details, messages, query, time=time, can_change=self.can_change)
+        page = partial(topic_page, details, messages, query, time=time, until=until, can_change=self.can_change)
         return Found([details, messages], page, next(iter(refusals), None))
 
     async def read(

@@ -15,7 +15,7 @@ from millstream.broker.extensions.console.cluster.cluster_views import SORT_KEYS
 from millstream.broker.extensions.console.messages.chosen_fields import FIELDS_MAX
 from millstream.broker.extensions.console.messages.condition import Condition, Place
 from millstream.broker.extensions.console.messages.contents import CHOICES, Format
-from millstream.broker.extensions.console.messages.messages import MESSAGES_MAX, MessageQuery
+from millstream.broker.extensions.console.messages.messages import COUNT_DEFAULT, MESSAGES_MAX, MessageQuery
 from millstream.broker.extensions.console.messages.positions import Bookmark, parse_positions
 from millstream.broker.extensions.schemas.values.exact_key import ExactKey
 from millstream.broker.network.http import HttpError
@@ -51,9 +51,10 @@ def message_query(parameters: Parameters) -> MessageQuery:
         partition=whole_number(parameters, "partition"),
         offset=whole_number(parameters, "offset"),
         time_ms=milliseconds(parameters, "time"),
+        until_ms=milliseconds(parameters, "until"),
         since=_positions(parameters, "since"),
         before=_positions(parameters, "before"),
-        count=min(max(whole_number(parameters, "count") or 25, 1), MESSAGES_MAX),
+        count=min(max(whole_number(parameters, "count") or COUNT_DEFAULT, 1), MESSAGES_MAX),
         format=shown_as,
         condition=_condition(parameters, key_type, value_type, shown_as),
         is_committed_only=is_checked(parameters, "committed"),

@@ -180,8 +180,9 @@ const tasks = {
     const label = "From time (America/New_York)";
     const times = { "2026-01-01T00:00:01": "2026-01-01 00:00:01-05:00", "2025-07-01": "2025-07-01 00:00:00-04:00", "-5m": "-5m" };
     // Times that are copied from the list. This hour occurred twice.
-    times["2025-11-02 01:30:00.250 EDT"] = "2025-11-02 01:30:00.250-04:00";
-    times["2025-11-02 01:30:00.250 EST"] = "2025-11-02 01:30:00.250-05:00";
+    times["2025-11-02 01:30:00.250 GMT-4"] = "2025-11-02 01:30:00.250-04:00";
+    times["2025-11-02 01:30:00.250 GMT-5"] = "2025-11-02 01:30:00.250-05:00";
+    times["2025-11-02 11:00:00.250 GMT+5:30"] = "2025-11-02 01:30:00.250-04:00";
     for (const [typed, shown] of Object.entries(times)) {
       await open("orders");
       await chooseOptions({ [label]: typed });
@@ -194,7 +195,7 @@ const tasks = {
     await open("orders", "?time=2026-01-01T12:00");
     assert.equal(await page.getByLabel(label).inputValue(), "2026-01-01 07:00:00-05:00");
     const time = page.locator("#list time").first();
-    assert.match(await time.textContent(), / E[SD]T$/);
+    assert.match(await time.textContent(), / GMT-[45]$/);
     assert.equal(Date.parse(await time.textContent()), Date.parse(await time.getAttribute("datetime")));
   },
   async "find one key, and see chosen fields"() {

@@ -28,7 +28,7 @@ from millstream.broker.event_loop.background import in_interruptible_worker
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.contents import DECODING, Content, Format, read_content, read_side
 from millstream.broker.extensions.console.messages.found_records import FoundRecord, Search
-from millstream.broker.extensions.console.messages.messages import MESSAGES_MAX, MessageQuery, Messages
+from millstream.broker.extensions.console.messages.messages import MESSAGES_MAX, MessageQuery, Messages, ranges_of
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.messages.topic_reader import TopicReader
 from millstream.broker.extensions.console.parameters import Parameters, download_query, whole_number
@@ -130,6 +130,10 @@ class Download:
         offsets = partial(self._reader.offsets, self._partitions, attempts_max=OFFSET_ATTEMPTS_MAX)
         if query.is_committed_only and not given.get("committed"):
             await self._wait_for_transactions()
+        if query.before and query.since:
+            ends, since = await offsets(LATEST), query.since
+            both = sorted(ends.keys() & since.keys() & query.before.keys())
+            return {each: range(since[each], min(query.before[each], ends[each])) for each in both}
         if query.before or query.since or given.get("count"):
             return self._ranges_of(await read_page(query))
         ends = await offsets(LATEST)
@@ -161,10 +165,7 @@ class Download:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"count can be up to {MESSAGES_MAX}. Leave it out for all messages")
         if page.is_partial:
             self._mark_partial("The page has reached a limit. Leave out count, before and since for all messages.")
-        ranges: dict[int, range] = {}
-        for partition, offset in sorted((each.partition, each.offset) for each in page.messages):
-            ranges[partition] = range(ranges[partition].start if partition in ranges else offset, offset + 1)
-        return ranges
+        return ranges_of(page.messages)
 
     def _mark_partial(self, reason: str) -> None:
         self.name = f"{self._topic.name}.partial.{self._file.ending}"
@@ -177,7 +178,7 @@ class Download:
             offset = wanted.start
             while offset < wanted.stop:
                 # Without a search, the next write shows whether the client has left.
-                if query.condition is not None and self._has_client_left():
+                if query.is_search and self._has_client_left():
                     raise HttpError(HTTPStatus.BAD_REQUEST, "the client has closed the connection")
                 first, fetched = await self._reader.fetch(partition, offset, wanted.stop)
                 if wanted.start < offset < first:

@@ -12,6 +12,7 @@ from millstream.broker.event_loop.background import in_interruptible_worker
 from millstream.broker.extensions.console.messages.condition import Condition, Selector
 from millstream.broker.extensions.schemas.values.decoding import SchemaCache, Schemas, UnansweredSchemas
 from millstream.broker.extensions.schemas.values.framing import SchemaUse, schema_names
+from millstream.broker.operations.time_range import TimeRange
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.fetch import AbortedTransaction
 from millstream.protocol.records import (
@@ -70,6 +71,7 @@ class Selection:
 
     condition: Condition | None = None
     is_committed_only: bool = False
+    times: TimeRange = field(default_factory=TimeRange)
     schemas: Schemas = field(default_factory=dict)
 
 
@@ -192,6 +194,8 @@ def _add(
     part.last_ms = records[-1].timestamp
     if selection.is_committed_only and transaction is not None:
         return
+    if selection.times:
+        records = [record for record in records if selection.times.contains(record.timestamp)]
     if selection.condition is not None and (sides := selection.condition.sides_with_schema):
         part.schema_ids |= schema_names(records, sides)
     if select is not None:

@@ -4,12 +4,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 
 from millstream.broker.extensions.console.cluster.cluster_views import TopicDetails
 from millstream.broker.extensions.console.messages.condition import Place
 from millstream.broker.extensions.console.messages.contents import CHOICES, Content, Format
 from millstream.broker.extensions.console.messages.found_records import Transaction
-from millstream.broker.extensions.console.messages.messages import Message, MessageQuery, Messages
+from millstream.broker.extensions.console.messages.messages import (
+    COUNT_DEFAULT,
+    Message,
+    MessageQuery,
+    Messages,
+    ranges_of,
+)
 from millstream.broker.extensions.console.messages.positions import positions_text
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
@@ -63,7 +70,7 @@ _INSIDE_BRACKETS = re.compile(r"(?<=[{\[])\s+|\s+(?=[}\]])")
 
 
 def messages_section(
-    view: TopicDetails, messages: Messages, query: MessageQuery, time: str, *, can_change: bool
+    view: TopicDetails, messages: Messages, query: MessageQuery, time: str, until: str, *, can_change: bool
 ) -> Html:
     name = view.summary.name
     found = messages.messages
@@ -79,7 +86,7 @@ def messages_section(
             else None,
             class_="heading",
         ),
-        _form(view, query, time),
+        _form(view, query, time, until),
         *[element("p", note, class_="problem") for note in messages.notes],
         element(
             "div",
@@ -113,10 +120,14 @@ def _column_names(query: MessageQuery) -> Html:
 def _fixed_link(topic: str, query: MessageQuery) -> Html:
     """The address of this page with the time that a relative one, such as -5m, means now."""
     assert query.time_ms is not None
-    time = f"{time_text(max(0, query.time_ms)).replace(' ', 'T')}Z"
+    time = _fixed_time(query.time_ms)
     position = {"before": positions_text(query.before), "since": positions_text(query.since)}
     link = address("topics", topic, time=time, **position, **parameters(query))
     return element("a", "Link with a fixed time", href=f"{link}#messages")
+
+
+def _fixed_time(time_ms: int) -> str:
+    return f"{time_text(max(0, time_ms)).replace(' ', 'T')}Z"
 
 
 def _follow(topic: str, query: MessageQuery, bookmark: str) -> Html:
@@ -162,12 +173,20 @@ def _downloads(topic: str, messages: Messages, query: MessageQuery) -> Html:
         everything += f" of partition {query.partition}"
     if query.time_ms is not None or query.offset is not None:
         everything += f" from this {'offset' if query.time_ms is None else 'time'} on"
-    before = (positions_text(query.before) or messages.end) if query.is_newest else None
-    page = links("only this page", before=before, since=positions_text(query.since))
+    ranges = ranges_of(messages.messages)
+    page = links(
+        "only this page",
+        since=positions_text({partition: each.start for partition, each in ranges.items()}),
+        before=positions_text({partition: each.stop for partition, each in ranges.items()}),
+        committed=str(query.is_committed_only).lower(),
+    )
     return element(
         "p",
-        join("Download ", links(everything, count=None), ", or ", page, "."),
-        " Messages of aborted and open transactions are left out.",
+        join("Download ", links(everything, count=None), ", without aborted and open transactions. "),
+        # The script extends these links while it follows.
+        element(
+            "span", "Or download ", page, ", with every message that it shows.", id="page-files", hidden=not ranges
+        ),
         class_="quiet",
     )
 
@@ -232,7 +251,9 @@ def _summary(messages: Messages, query: MessageQuery) -> str | Html:
     return join(f"{summary}, {'back' if query.is_newest else 'up'} to ", time_element(messages.reached_ms), ".")
 
 
-def _form(view: TopicDetails, query: MessageQuery, time: str) -> Html:
+def _form(view: TopicDetails, query: MessageQuery, time: str, until: str) -> Html:
+    if query.count == 1 and query.offset is not None:  # one message is shown, and a search must find others, too
+        query = replace(query, partition=None, offset=None, count=COUNT_DEFAULT)
     chosen = "" if query.partition is None else str(query.partition)
     offset = "" if query.offset is None else str(query.offset)
     counts = sorted({*COUNTS, query.count})
@@ -269,6 +290,7 @@ def _form(view: TopicDetails, query: MessageQuery, time: str) -> Html:
             labelled("Partition", partition_field(view.summary.partitions, "All", chosen)),
             labelled("From offset", number_field("offset", value=offset)),
             time_field("From time", time, query.time_ms),
+            time_field("Until time", until, query.until_ms, name="until"),
             labelled(
                 "Show as", select("as", [(each.value, FORMAT_NAMES[each]) for each in CHOICES], query.format.value)
             ),
@@ -297,6 +319,7 @@ def _options_text(query: MessageQuery, time: str) -> str:
         f"partition {query.partition}": query.partition is not None,
         f"from offset {query.offset}": query.offset is not None,
         f"from {time}": bool(time),
+        "until a time": query.until_ms is not None,
         f"as {FORMAT_NAMES[query.format]}": query.format is not Format.AUTO,
         f"keys as {query.key_type}": query.key_type is not None,
         f"values as {query.value_type}": query.value_type is not None,
@@ -332,6 +355,7 @@ def parameters(query: MessageQuery) -> dict[str, object]:
         "find_in": None if condition is None else condition.place.value,
         "key": None if condition is None else condition.key_text,
         "committed": "true" if query.is_committed_only else None,
+        "until": None if query.until_ms is None else _fixed_time(query.until_ms),
     }
 
 

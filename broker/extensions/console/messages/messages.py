@@ -17,6 +17,7 @@ from heapq import heapify, heappop, heappush
 from itertools import islice
 from math import inf
 
+from millstream.broker.client.offsets import found_or_end
 from millstream.broker.extensions.console.messages.chosen_fields import chosen_fields
 from millstream.broker.extensions.console.messages.condition import Condition
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_content, read_side
@@ -37,11 +38,12 @@ from millstream.broker.extensions.schemas.values.framing import schema_names
 from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.metadata import TopicImage
 from millstream.broker.number_types import NumberType
+from millstream.broker.operations.time_range import TimeRange
 from millstream.broker.partition import IsolationLevel
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import Record
 
-MESSAGES_MAX = 200
+COUNT_DEFAULT, MESSAGES_MAX = 25, 200
 # The most partitions of a page, without and with a search. Its links have an offset for each.
 PARTITIONS_MAX = 50
 SEARCH_PARTITIONS_MAX = 1_000
@@ -69,14 +71,15 @@ class MessageQuery:
 
     By default the page goes backwards, newest first, from the end of the log or from the offsets in `before`. With
     `offset`, `time_ms` or `since`, it goes forwards from that position, oldest first. `before` and `since` lead to
-    further pages, so they outrank the other two."""
+    further pages, so they outrank the other two. On every page, `time_ms` and `until_ms` limit the timestamps."""
 
     partition: int | None = None
     offset: int | None = None
     time_ms: int | None = None
+    until_ms: int | None = None
     since: Positions = field(default_factory=dict)
     before: Positions = field(default_factory=dict)
-    count: int = 25
+    count: int = COUNT_DEFAULT
     format: Format = Format.AUTO
     condition: Condition | None = None
     is_committed_only: bool = False
@@ -97,7 +100,12 @@ class MessageQuery:
 
     @property
     def selection(self) -> Selection:
-        return Selection(self.condition, self.is_committed_only)
+        return Selection(self.condition, self.is_committed_only, TimeRange(self.time_ms, self.until_ms))
+
+    @property
+    def is_search(self) -> bool:
+        """Whether it may have to read the whole topic for one page."""
+        return self.condition is not None or self.until_ms is not None
 
     @property
     def isolation(self) -> IsolationLevel:
@@ -210,7 +218,7 @@ class _Reading:
         self._client = client
         self._query = query
         self._search = Search(client.topic.name, query.selection, schemas)
-        is_search = query.condition is not None
+        is_search = query.is_search
         # A search stops early if the HTTP client closes its side of the connection. Other reads ignore that, because
         # some clients close their side after the request and still wait for the response.
         self._has_client_left = has_client_left if is_search else lambda: False
@@ -244,20 +252,17 @@ class _Reading:
             ends = self._first_ones(starts, ends, limit)
         if query.time_ms is not None and query.offset is not None:
             client.notes.append("The offset is not used, because there is also a time. Leave one of them empty.")
-        time_ms = None if query.since or query.before else query.time_ms
-        at_time = {} if time_ms is None else await client.offsets(ends, time_ms)
+        if query.time_ms is not None:
+            starts = await client.offsets(ends, query.time_ms)
         for partition, end in ends.items():
-            start = starts[partition]
-            if query.is_newest:
-                first = query.before.get(partition, end)
-            elif time_ms is None:
-                first = query.since.get(partition, start if query.offset is None else query.offset)
-            elif partition in at_time:
-                # ListOffsets answers -1 if all messages are older.
-                first = end if at_time[partition] < 0 else at_time[partition]
-            else:
+            if partition not in starts:
                 self._unknown.append(partition)
                 continue
+            start = min(found_or_end(starts[partition], end), end)
+            if query.is_newest:
+                first = query.before.get(partition, end)
+            else:
+                first = query.since.get(partition, (query.offset or 0) if query.time_ms is None else start)
             first = min(max(start, first), end)
             self._scans.append(_Scan(partition, start, end, low=first, high=first))
 
@@ -380,8 +385,9 @@ class _Reading:
                 since[scan.partition] = scan.found[0].record.offset if scan.found else scan.high
         has_older = any(before[scan.partition] > scan.start for scan in self._scans)
         has_newer = any(since[scan.partition] < scan.end for scan in self._scans)
-        if self._is_cut and query.condition is None and len(shown) < query.count:
-            self._client.notes.append("These messages are long, so the page has fewer of them.")
+        if self._is_cut and not query.is_search and len(shown) < query.count:
+            cause = "These messages are long" + ("" if query.time_ms is None else ", or among many older ones")
+            self._client.notes.append(f"{cause}, so the page has fewer of them.")
         messages = [present(each, query, schemas) for each in shown]
         reasons = Reasons()
         notes = [content.note for each in messages for content in (each.key, each.value) if content.note]
@@ -421,6 +427,14 @@ class _Reading:
             if found:
                 heappush(heads, (-self._order(found[0].record), index))
         return shown
+
+
+def ranges_of(messages: Sequence[Message]) -> dict[int, range]:
+    """The offsets from the first to the last of these messages, by partition."""
+    ranges: dict[int, range] = {}
+    for partition, offset in sorted((each.partition, each.offset) for each in messages):
+        ranges[partition] = range(ranges[partition].start if partition in ranges else offset, offset + 1)
+    return ranges
 
 
 def present(found: FoundRecord, query: MessageQuery, schemas: Schemas) -> Message:

@@ -32,7 +32,8 @@ from millstream.broker.network.http import HttpError
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
-MESSAGES_PER_EVENT = 50
+# Enough for what a person can follow, also after the longest pause between two polls.
+MESSAGES_PER_EVENT = 200
 # A search that is more offsets behind in a partition than the first number continues with the newest ones.
 BEHIND_MAX, NEWEST_SEARCHED = 100_000, 5_000
 INTERVAL_S = 0.5

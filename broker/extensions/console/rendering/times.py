@@ -12,6 +12,8 @@ from millstream.broker.extensions.console.rendering.html import Html, element, j
 from millstream.broker.extensions.console.rendering.layout import labelled, text_field
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+# With this, a browser refuses a slip in the form itself. The script cannot add a zone to the week dates of ISO 8601.
+_TYPED = r"\s*(-\d.*|\d+|\d{4}-?\d\d-?\d\d([Tt_ ]\d\d(:?\d\d)*([.,]\d+)? ?([Zz]|UTC|(GMT)?[+\-][\d:]+)?)?)?\s*"
 
 
 def time_text(milliseconds: int) -> str:
@@ -30,14 +32,13 @@ def time_element(milliseconds: int) -> Html:
     return element("time", f"{text} UTC", datetime=f"{text.replace(' ', 'T')}Z")
 
 
-def time_field(label: str, text: str = "", time_ms: int | None = None) -> Html:
-    """The field `time`. `text` is what was typed, and `time_ms` what it means."""
+def time_field(label: str, text: str = "", time_ms: int | None = None, *, name: str = "time") -> Html:
+    """`text` is what was typed, and `time_ms` what it means."""
     field = text_field(
-        "time",
+        name,
         value=text,
         placeholder="-5m, or 2026-01-31 12:00",
-        # The script cannot add a zone to the week dates of ISO 8601.
-        pattern="[^W]*",
+        pattern=_TYPED,
         title="Type a time such as 2026-01-31 12:00, or one before now such as -5m, -2h or -7d.",
         data_ms=None if text.strip().startswith("-") else time_ms,
     )

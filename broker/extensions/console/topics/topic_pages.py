@@ -201,7 +201,9 @@ def retention_text(retention: Retention | None, partitions: int) -> str:
     return text or "for ever"
 
 
-def topic_page(view: TopicDetails, messages: Messages, query: MessageQuery, *, time: str, can_change: bool) -> Html:
+def topic_page(
+    view: TopicDetails, messages: Messages, query: MessageQuery, *, time: str, until: str, can_change: bool
+) -> Html:
     row = view.summary
     return page(
         row.name,
@@ -215,7 +217,7 @@ def topic_page(view: TopicDetails, messages: Messages, query: MessageQuery, *, t
             ("Groups", element("a", "show", href=address("topics", row.name, "groups"))),
             ("Settings", element("a", _changed_count(view), href="#settings")),
         ),
-        messages_section(view, messages, query, time, can_change=can_change),
+        messages_section(view, messages, query, time, until, can_change=can_change),
         element(
             "section",
             element("h2", "Partitions"),

@@ -6,6 +6,7 @@ import os
 import re
 import shlex
 from collections.abc import Collection, Sequence
+from itertools import pairwise
 
 import typer
 
@@ -54,6 +55,8 @@ def consumer_options(arguments: Sequence[str]) -> list[str]:
     if "-e" in rest:  # kcat's -G alone never ends
         rest = [argument for argument in rest if argument != "--follow"]
     has_format = bool({"-f", "-F", "--format", "-J", "--json"} & {each.partition("=")[0] for each in rest})
+    if any(option == "-o" and value.startswith(("s@", "e@")) for option, value in pairwise(rest)):
+        translated.append("--times-as-positions")
     while rest:
         argument = rest.pop(0)
         if argument == "-f" and rest and "%" in rest[0]:

@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
 from enum import StrEnum
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.number_types import NumberType
+from millstream.broker.operations.time_range import TimeRange
 from millstream.broker.text import unescaped
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import ConsoleProperties, Json, SchemaRegistry, parse_pairs, parse_time_ms
 from millstream.broker.tools.cli.output import say_no_effect
 from millstream.broker.tools.cli.records.console_properties import Properties
-from millstream.broker.tools.cli.records.consume_positions import BEGINNING, checked_start
+from millstream.broker.tools.cli.records.consume_positions import BEGINNING, checked_start, start_time_ms
 from millstream.broker.tools.cli.records.decoders import schema_decoder, with_numbers
-from millstream.broker.tools.cli.records.printing import Output, print_topic
+from millstream.broker.tools.cli.records.printing import Output, Search, print_topic
 from millstream.broker.tools.cli.records.record_formats import (
     KAFKA_STYLE,
     KCAT_STYLE,
@@ -28,9 +30,6 @@ from millstream.broker.tools.cli.records.record_formats import (
     parse_format,
 )
 from millstream.broker.tools.cli.records.subscription import Wanted
-
-if TYPE_CHECKING:
-    from millstream.broker.tools.cli.records.key_search import KeySearch
 
 
 class IsolationLevel(StrEnum):
@@ -55,13 +54,24 @@ def consume_topic(
     ] = BEGINNING,
     until: Annotated[
         str | None,
-        typer.Option("--until", metavar="TIME", help="Stop before each partition's first record from this time."),
+        typer.Option("--until", metavar="TIME", help="Print only the records from before this time."),
     ] = None,
+    has_time_positions: Annotated[
+        bool, typer.Option("--times-as-positions", hidden=True, help="Times are positions in the log, as for kcat.")
+    ] = False,
     partition: Annotated[
         list[int] | None, typer.Option("--partition", "-p", min=0, help="Read only this partition. Can be repeated.")
     ] = None,
     key: Annotated[
         str | None, typer.Option("--key", "-k", help="Print only the records with exactly this key.")
+    ] = None,
+    where: Annotated[
+        str | None,
+        typer.Option(
+            "--where",
+            metavar="CONDITION",
+            help="Print only the records whose values fulfil this, such as 'total>50 && status!=paid'.",
+        ),
     ] = None,
     max_messages: Annotated[
         int | None, typer.Option("--max-messages", "-n", min=1, help="Stop after this many records.")
@@ -126,6 +136,12 @@ def consume_topic(
 
     With --schema-registry, keys and values that have a schema are printed as JSON, and all others as they are.
 
+    A time in --from or --until selects exactly the records of that range, also if their timestamps are not in order.
+    With --group, times are positions in the log, because a group must not skip records.
+
+    --where compares the fields of JSON values, and with --schema-registry those of values with a schema. The signs are
+    =, !=, <, <=, >, >=, and ~ for a regular expression. A path can be customer.id or items[0].name.
+
     --key searches all partitions, from --from on. With --key-type, it is a number. With --schema-registry, it also
     finds keys that have a schema: type them as they are printed.
 
@@ -138,6 +154,7 @@ def consume_topic(
       millstream consume orders --schema-registry http://127.0.0.1:8081 --json | jq .value.id
       millstream consume orders --format '%p %o %k %s\\n'
       millstream consume orders --key 42 --from -2h
+      millstream consume orders --where 'total>50 && status!=paid'
       millstream consume word-counts --value-type int64 --format key-value
       millstream consume orders --from end --follow --format full
       millstream consume orders --from 2026-01-31T12:00:00 --max-messages 10 --json
@@ -153,9 +170,12 @@ def consume_topic(
     kind = Format.JSON if as_json else parse_format(format)
     properties = Properties(dict(parse_pairs(console_properties or (), option="--formatter-property")))
     like_kafka = current_tool() and kind is Format.VALUE
-    if key is not None and group is not None:
-        raise typer.BadParameter("with --group, the group would skip all other records", param_hint="--key")
-    search = None if key is None else _key_search(client, key, key_type, properties, schema_registry)
+    if (key is not None or where is not None) and group is not None:
+        option = "--where" if key is None else "--key"
+        raise typer.BadParameter("with --group, the group would skip all other records", param_hint=option)
+    searches = list(_searches(client, key, key_type, where, properties, schema_registry))
+    has_positions = has_time_positions or group is not None or current_tool() is not None
+    times = TimeRange() if has_positions else TimeRange(start_time_ms(start), until_ms)
     printer = formatter(
         kind,
         unescaped(key_separator),
@@ -166,16 +186,26 @@ def consume_topic(
         for_terminal=sys.stdout.isatty(),
         style=KCAT_STYLE if shows_null else KAFKA_STYLE if like_kafka else OWN_STYLE,
     )
-    output = Output(printer, 0 if properties.text("max.messages") else max_messages, timeout_ms, search)
+    output = Output(printer, 0 if properties.text("max.messages") else max_messages, timeout_ms, times, searches)
     read_committed = isolation_level is IsolationLevel.READ_COMMITTED if isolation_level else not current_tool()
-    wanted = Wanted(topic, regex, partition, start, group, read_committed, follow, until_ms)
+    wanted = Wanted(topic, regex, partition, start, group, read_committed, follow, until_ms if has_positions else None)
     print_topic(client, wanted, properties, output)
 
 
-def _key_search(
-    client: Client, key: str, key_type: NumberType | None, properties: Properties, schema_registry: str | None
-) -> KeySearch:
-    # Imported late: it loads the encoders of schemas.
-    from millstream.broker.tools.cli.records.key_search import KeySearch
+def _searches(
+    client: Client,
+    key: str | None,
+    key_type: NumberType | None,
+    where: str | None,
+    properties: Properties,
+    schema_registry: str | None,
+) -> Iterator[Search]:
+    """They are imported late, because they load the code for schemas."""
+    if key is not None:
+        from millstream.broker.tools.cli.records.key_search import KeySearch
 
-    return KeySearch(client, key, key_type or number_type_of(properties.peek("key.deserializer")), schema_registry)
+        yield KeySearch(client, key, key_type or number_type_of(properties.peek("key.deserializer")), schema_registry)
+    if where is not None:
+        from millstream.broker.tools.cli.records.field_search import FieldSearch
+
+        yield FieldSearch(client, where, schema_registry)

@@ -32,6 +32,11 @@ def checked_start(text: str) -> str:
     return start
 
 
+def start_time_ms(start: str) -> int | None:
+    """The time that a result of `checked_start` names, if it is one."""
+    return None if start in (BEGINNING, END) or _NUMBER.fullmatch(start) else _time_ms(start)
+
+
 def check_offset(client: Client, partitions: list[TopicPartition], start: str) -> None:
     """Raises ClientError if `start` is an offset beyond all ends. Reading would then begin with earlier records."""
     if _NUMBER.fullmatch(start) and int(start) > 0:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import THROTTLED_S_MAX, Batches, Progress
@@ -24,7 +24,14 @@ from millstream.broker.tools.cli.topics.patterns import chosen_topics, pattern_o
 
 if TYPE_CHECKING:
     from millstream.broker.client.group_consumer import GroupConsumer
-    from millstream.broker.tools.cli.records.key_search import KeySearch
+    from millstream.broker.operations.time_range import TimeRange
+    from millstream.protocol.records import RecordColumns
+
+
+class Search(Protocol):
+    def select(self, topic: str, records: RecordColumns, /) -> RecordColumns: ...
+
+    def explain_empty_result(self) -> None: ...
 
 
 def print_topic(client: Client, wanted: Wanted, properties: Properties, output: Output) -> None:
@@ -94,10 +101,15 @@ def _close(member: GroupConsumer, pipe: OutputPipe | None) -> None:
 
 
 class Output:
-    """Prints up to `limit` records, all or those of a `search`, and stops if none arrives for `timeout_ms`."""
+    """Prints up to `limit` records, all or those of `times` and all `searches`.
 
-    def __init__(self, printer: Printer, limit: int | None, timeout_ms: int | None, search: KeySearch | None) -> None:
-        self._search = search
+    It stops if no record arrives for `timeout_ms`."""
+
+    def __init__(
+        self, printer: Printer, limit: int | None, timeout_ms: int | None, times: TimeRange, searches: Sequence[Search]
+    ) -> None:
+        self._times = times
+        self._searches = searches
         self._printer = printer
         self._limit = limit
         self._timeout_ms = timeout_ms
@@ -121,12 +133,16 @@ class Output:
             progress.throttled_s_max = max(progress.idle_s_max, THROTTLED_S_MAX)
         if pipe is not None:
             progress.block_records_max = 1
+        if self._times:
+            progress.is_wanted = self._times.may_be_in
         # No progress bar if the records are printed to the terminal, or if there is no end.
         total = None if sys.stdout.isatty() else progress.remaining()
         with progress_bar("Consuming", total=total) if total else nullcontext(_no_progress) as advance:
             for (topic, partition), records in batches:
                 advance(len(records))
-                found = records if self._search is None else self._search.select(topic, records)
+                found = self._times.select(records) if self._times else records
+                for search in self._searches:
+                    found = search.select(topic, found)
                 if not found:
                     continue
                 taken = found if limit is None else found[: limit - self.count]
@@ -142,8 +158,8 @@ class Output:
                 if pipe is not None:
                     # Blocks grow with the output, until they have about the size of a pipe.
                     progress.block_records_max = min(self.count, BLOCK_BYTES * len(taken) // (len(lines) + 1) + 1)
-        if self._search is not None and not self.count:
-            self._search.explain_empty_result()
+        if self._searches and not self.count:
+            self._searches[-1].explain_empty_result()
 
 
 def _no_progress(size: int) -> None:

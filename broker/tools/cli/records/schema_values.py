@@ -39,14 +39,18 @@ class ValueDecoder:
         pairs = zip(block.data(side), block.records.headers, strict=True)
         return [self._decoded(block.topic, framed(data, headers, side), side) for data, headers in pairs]
 
-    def _decoded(self, topic: str, data: Framed | None, side: Side) -> Decoded | None:
-        if data is None:
-            return None
-        if (key := (topic, data.schema)) not in self._schemas:
+    def schemas_for(self, topic: str, name: SchemaUse) -> Schemas:
+        """The decoder of this schema, if the registry has it. Raises ClientError."""
+        if (key := (topic, name)) not in self._schemas:
             if len(self._schemas) >= SCHEMAS_MAX:
                 self._schemas.clear()
             self._schemas[key] = self._load(*key)
-        schema, reading, note = decode(data, side, self._schemas[key])
+        return self._schemas[key]
+
+    def _decoded(self, topic: str, data: Framed | None, side: Side) -> Decoded | None:
+        if data is None:
+            return None
+        schema, reading, note = decode(data, side, self.schemas_for(topic, data.schema))
         if note is not None and self._reasons.is_new(note):
             say(note)
         if schema is None or reading is None:

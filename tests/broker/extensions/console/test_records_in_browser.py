@@ -69,13 +69,13 @@ def test_gaps_of_a_pause_keep_their_marks(cluster, console, tab, topic):
     write(cluster, topic, ["first"])
     tab.open(f"{console.url}/topics/{topic}")
 
-    write(cluster, topic, range(1, 121))
+    write(cluster, topic, range(1, 271))
     tab.click(FOLLOW)
     tab.see("Following.")
     tab.click(PAUSE)
     tab.see("Paused.")
     write(cluster, topic, ["deleted", "deleted", "kept"])
-    console.change(f"/topics/{topic}/deletion", offsets='{"0": 123}', confirm=topic)
+    console.change(f"/topics/{topic}/deletion", offsets='{"0": 273}', confirm=topic)
     tab.click(FOLLOW)
     tab.see("kept")
     tab.click(PAUSE)
@@ -89,12 +89,27 @@ def test_gaps_of_a_pause_keep_their_marks(cluster, console, tab, topic):
         "of the new topic",
         "The topic was deleted and created again. The messages below are those of the former topic.",
         "kept",
-        "Messages were deleted before they could be shown: 0:121 to 0:122 (2 offsets).",
-        *map(str, range(120, 70, -1)),
+        "Messages were deleted before they could be shown: 0:271 to 0:272 (2 offsets).",
+        *map(str, range(270, 70, -1)),
         "There were too many messages to show them all: 0:1 to 0:70 (70 offsets).",
         "first",
     ]
     assert tab.run("findProblems(page)") == []
+
+
+def test_file_of_the_page_gets_the_rows_that_following_adds(cluster, console, tab, topic):
+    cluster.create_topic(topic)
+    write(cluster, topic, ["first"])
+    follow(tab, console, topic)
+    write(cluster, topic, ["second"])
+    tab.see("second")
+    tab.click(PAUSE)
+    write(cluster, topic, ["not shown"])
+
+    link = tab.run("page.locator('#page-files a').first().getAttribute('href')")
+
+    lines = console.page(link.removeprefix(console.url)).splitlines()
+    assert [json.loads(line)["value"] for line in lines] == ["first", "second"]
 
 
 def test_compaction_during_a_pause_gets_a_mark(cluster, console, tab, topic):

@@ -49,7 +49,11 @@ from millstream.broker.tools.cli.other_tools.other_names import known_command
         ("produce", "-P orders -l a", "-P orders --file a"),
         ("consume", "-Ceq -f -t orders -X sasl.username=a", "-f orders -X sasl.username=a"),
         ("consume", "-C -t orders -c5 -K:", "orders --max-messages 5 --format key-value -K :"),
-        ("consume", "-t orders -f %k=%s -s value=avro -r h:1 -o s@17 -q", "orders --format %k=%s -r h:1 -o @17"),
+        (
+            "consume",
+            "-t orders -f %k=%s -s value=avro -r h:1 -o s@17 -q",
+            "--times-as-positions orders --format %k=%s -r h:1 -o @17",
+        ),
         ("consume", "orders --use-schema-registry=value --schema-registry=h:1", "orders --schema-registry=h:1"),
         ("consume", "orders -f --json", "orders -f --json"),
         ("consume", "-f orders", "-f orders"),

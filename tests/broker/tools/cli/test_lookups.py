@@ -1,11 +1,13 @@
 """Everyday look-ups with commands and in the console: one key, numbers, relative times, schemas and chosen fields."""
 
+import html
 import io
 import json
 import re
 import struct
 import time
-from urllib.parse import urlencode
+from pathlib import Path
+from urllib.parse import quote, urlencode
 
 import pytest
 from confluent_kafka import Producer
@@ -398,3 +400,70 @@ def test_chosen_fields_are_found_in_values_with_a_schema(node, registry, console
     write(node, "noted", [(None, serialize({"id": 7, "note": "a"}, SerializationContext("noted", MessageField.VALUE)))])
 
     assert messages(console, "noted", fields="note,id")[0]["fields"] == {"note": "a", "id": "7"}
+
+
+def test_range_of_times_is_a_filter_in_commands_pages_and_files(node, command, console):
+    now_ms, ages = time.time_ns() // 1_000_000, ["90", "50", "80", "40", "5", "45", "2", "35"]
+    node.create("late")
+    producer = Producer({"bootstrap.servers": node.bootstrap})
+    for batch in (ages[:3], ages[3:4], ages[4:5], ages[5:]):
+        for age in batch:
+            producer.produce("late", age, timestamp=now_ms - int(age) * 60_000)
+        assert producer.flush(60) == 0
+
+    def shown(query):
+        return [each["value"]["text"] for each in console.view(f"/topics/late?{query}")["messages"]]
+
+    wanted, file = ["50", "40", "45", "35"], console.page("/topics/late/download?time=-60m&until=-30m")
+    assert command("consume late --from -60m --until -30m").out.split() == shown("time=-60m&until=-30m") == wanted
+    assert [json.loads(line)["value"] for line in file.splitlines()] == wanted
+    assert command("consume late --from -42m").out.split() == shown("time=-42m") == ["40", "5", "2", "35"]
+    assert command("consume late --until -60m").out.split() == shown("until=-60m")[::-1] == ["90", "80"]
+    as_kcat = f"-C -t late -e -o s@{now_ms - 3_600_000} -o e@{now_ms - 1_800_000}"
+    assert (
+        command(as_kcat).out.split()
+        == command("consume late -g late --from -60m --until -30m").out.split()
+        == ages[1:4]
+    )
+
+
+def test_condition_finds_the_same_records_in_the_command_and_the_console(node, command, console, schemas, registry):
+    schemas(
+        "create paid-value order.avsc", avro({"name": "total", "type": "long"}, {"name": "status", "type": "string"})
+    )
+    orders = [json.dumps({"total": total, "status": status}) for total in (7, 70) for status in ("paid", "new")]
+    Path("orders.jsonl").write_text("\n".join(orders))
+    command("produce paid --file orders.jsonl -r", registry)
+    command("produce paid --file orders.jsonl -r", "")
+    condition = "total>50 && status!=paid"
+
+    found = console.view(f"/topics/paid?find_in=field&find={quote(condition)}")["messages"]
+    printed = command("consume paid --json -r", registry, "--where", condition).out
+    without_registry = command("consume paid --where", condition)
+
+    assert len(found) == 2
+    assert {json.loads(line)["offset"] for line in printed.splitlines()} == {each["offset"] for each in found}
+    assert (without_registry.out, "--schema-registry" in without_registry.err) == (orders[3] + "\n", True)
+    assert "only && joins" in command("consume paid --where", "a=1 || b=2", code=2).err
+    assert "would skip" in command("consume paid -g paid --where", condition, code=2).err
+
+
+def test_page_keeps_a_mistyped_time_and_forgets_the_place_of_a_single_message(node, console):
+    node.create("single", "ab")
+
+    assert 'value="21:22"' in (page := console.page("/topics/single?time=21:22")) and "must look like" in page
+    assert "Oldest first" in console.page(f"/topics/single?time={quote('2020-01-01 01:30:00.250 GMT+5:30')}")
+    form = re.search(
+        r"<form><div class=.bar search.*?</form>", console.page("/topics/single?partition=0&offset=1&count=1")
+    )
+    assert 'value="1"' not in form[0] and re.search(r'value="25" selected', form[0])
+
+
+def test_file_of_a_page_has_the_messages_that_it_shows(node, console):
+    node.create("undone", "abcd")
+    node.begin("undone", "ef")
+    node.abort("undone")
+    link = re.search(r'id="page-files".*?href="([^"]*)"', console.page("/topics/undone?count=3"))[1]
+    node.write("undone", "g")
+
+    assert [json.loads(line)["value"] for line in console.page(html.unescape(link)).splitlines()] == ["d", "e", "f"]

@@ -25,9 +25,9 @@ from typing import Any
 
 import msgspec
 
-from millstream.broker.extensions.console.messages.expressions import Expression
-from millstream.broker.extensions.console.messages.field_paths import Step, parse_path, values_at
 from millstream.broker.extensions.schemas.values.decoding import Schemas
+from millstream.broker.extensions.schemas.values.expressions import Expression
+from millstream.broker.extensions.schemas.values.field_paths import Step, parse_path, values_at
 from millstream.broker.extensions.schemas.values.framing import framed
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import Record
