@@ -55,13 +55,14 @@ from millstream.broker.extensions.console.messages.downloads import Download
 from millstream.broker.extensions.console.messages.tail import follow
 from millstream.broker.extensions.console.pages import Found, Pages
 from millstream.broker.extensions.console.parameters import bookmark_of, message_query
-from millstream.broker.extensions.console.rendering.html import Html, address
+from millstream.broker.extensions.console.rendering.html import Html, address, path_parts
 from millstream.broker.extensions.console.rendering.layout import (
     as_sentence,
     completed,
     error_page,
     inner_page,
     parent_of,
+    read_only,
 )
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse, json_response
@@ -108,7 +109,7 @@ class Console:
     async def answer(self, request: HttpRequest) -> HttpResponse:
         accepted = request.headers.get("accept", "")
         wants_json = "application/json" in accepted and "text/html" not in accepted
-        path = [_decoded(part.replace("+", "%2B").encode("latin-1")) for part in request.path.strip("/").split("/")]
+        path = [_decoded(part.replace("+", "%2B").encode("latin-1")) for part in path_parts(request.path)]
         user = None
         try:
             # Assets need no login, because the error page that asks for a login uses them, too.
@@ -134,7 +135,11 @@ class Console:
         # On a thread, because rendering a page with many long messages would block the event loop.
         if wants_json:
             return await asyncio.to_thread(_json, found, warnings)
-        return await asyncio.to_thread(lambda: _html(completed(found.page(), user, warnings)))
+        return await asyncio.to_thread(self._rendered, found, user, warnings)
+
+    def _rendered(self, found: Found, user: str | None, warnings: Sequence[str]) -> HttpResponse:
+        whole = completed(found.page(), user, warnings)
+        return _html(whole if self._pages.can_change else read_only(whole))
 
     async def _download(
         self, topic: TopicImage, request: HttpRequest, visitor: Visitor, warnings: list[str]

@@ -119,7 +119,9 @@ FORMS = {
     "transactions/abort": FormRules(None, ("topic", "partition", "start_offset")),
     "connect/*": FormRules(ALTER_CLUSTER, ("name", "settings"), {"settings": LIST_MAX}),
     "connect/*/*": FormRules(ALTER_CLUSTER, ("action", "task", "settings", "confirm"), {"settings": LIST_MAX}),
-    "schemas": FormRules(READ_TOPIC, ("subject", "type", "schema"), {"schema": MESSAGE_BYTES_MAX}, on=SCHEMAS),
+    "schemas": FormRules(
+        READ_TOPIC, ("subject", "type", "schema", "references_of"), {"schema": MESSAGE_BYTES_MAX}, on=SCHEMAS
+    ),
     "schemas/*/compatibility": FormRules(ALTER_TOPIC, ("level",), on=SCHEMAS),
     "schemas/*/delete": FormRules(DELETE_TOPIC, ("confirm",), on=SCHEMAS),
     "mirrors/*": FormRules(ALTER_CLUSTER, ("action", "topics", "confirm")),

@@ -84,7 +84,14 @@ def address(*path: str, **query: object) -> str:
     """A link inside the console. Parameters that are None or empty are left out."""
     given = {name: value for name, value in query.items() if value not in (None, "") and value is not False}
     parameters = urlencode(given)
-    return "/" + "/".join(quote(part, safe="") for part in path) + (f"?{parameters}" if parameters else "")
+    # A browser removes the names `.` and `..` from a path, also if they are percent-encoded.
+    parts = [f"!{part}" if part in (".", "..") else quote(part, safe="") for part in path]
+    return "/" + "/".join(parts) + (f"?{parameters}" if parameters else "")
+
+
+def path_parts(path: str) -> list[str]:
+    """The parts of a path that `address` has made, still percent-encoded."""
+    return [part.removeprefix("!") if part in ("!.", "!..") else part for part in path.strip("/").split("/")]
 
 
 def _text(value: object) -> str:

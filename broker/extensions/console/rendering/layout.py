@@ -95,6 +95,12 @@ def completed(whole: Html, user: str | None, warnings: Sequence[str] = ()) -> Ht
     return Html(whole.replace(_HEADER_END + _MAIN, join(name) + _HEADER_END + _MAIN + notices, 1))
 
 
+def read_only(whole: Html) -> Html:
+    """A result of `page` without the forms that change something. Forms do not nest, and users' text is escaped."""
+    notice = element("p", "This console is read-only.", class_="quiet")
+    return Html(re.sub(r'(?s)<form[^>]* method="post".*?</form>', "", whole).replace(_MAIN, _MAIN + notice, 1))
+
+
 ERROR_TITLES = {HTTPStatus.NOT_FOUND: "Not found", HTTPStatus.UNAUTHORIZED: "Log in", HTTPStatus.OK: "No change"}
 
 

@@ -20,6 +20,7 @@ from millstream.broker.extensions.console.rendering.html import Html, address, e
 from millstream.broker.extensions.console.rendering.layout import (
     action,
     deletion,
+    hidden_fields,
     labelled,
     page,
     select,
@@ -97,9 +98,13 @@ async def register(visitor: Visitor, form: Mapping[str, str]) -> str:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} is missing")
     subject, kind = form["subject"], form.get("type") or "AVRO"
     content = {"schema": form["schema"].replace("\r\n", "\n"), "schemaType": kind}
+    path = f"/subjects/{quote(subject, safe='')}/versions"
+    if (version := whole_number(form, "references_of")) and (ask := visitor.registry_to_read()):
+        if (former := await ask(f"{path}/{version}", "")) is None:
+            raise HttpError(HTTPStatus.NOT_FOUND, f"subject {subject} has no version {version}")
+        content |= {"references": former["references"]} if former.get("references") else {}
     wrapped = await asyncio.to_thread(unwrapped, content["schema"])
     content |= wrapped or {}
-    path = f"/subjects/{quote(subject, safe='')}/versions"
     body = json.dumps(content).encode()
     if await visitor.is_registered(path, body):
         if is_from_page(form):
@@ -133,6 +138,8 @@ async def change_subject(visitor: Visitor, subject: str, what: str, form: Mappin
         present = await subject_versions(visitor.registry_to_read(), subject, {})
         if form.get("level") == present.compatibility:
             raise Unchanged(f"the level is {present.compatibility} already")
+        if what == "delete" and (users := await _referring_subjects(call_registry, present)):
+            raise HttpError(HTTPStatus.CONFLICT, f"other subjects refer to {subject}: first delete {name_some(users)}")
         confirm(form, _deletion_effect(present) if what == "delete" else None)
     if what == "delete":
         require_name(form, subject)
@@ -140,6 +147,14 @@ async def change_subject(visitor: Visitor, subject: str, what: str, form: Mappin
     else:
         body = json.dumps({"compatibility": form.get("level", "")}).encode()
         await call_registry(f"/config/{name}", "", body, "PUT")
+
+
+async def _referring_subjects(ask: AskRegistry, view: SubjectVersions) -> list[str]:
+    found: set[str] = set()
+    for version in view.versions:
+        for number in await ask(f"/subjects/{quote(view.subject, safe='')}/versions/{version}/referencedby", "") or ():
+            found.update(each["subject"] for each in await ask(f"/schemas/ids/{number}/versions", "") or ())
+    return sorted(found - {view.subject})
 
 
 def _deletion_effect(view: SubjectVersions) -> Effect:
@@ -156,18 +171,20 @@ def _deletion_effect(view: SubjectVersions) -> Effect:
     )
 
 
-def registration(subject: str = "", kind: str = "AVRO", text: str = "") -> Html:
+def registration(subject: str = "", kind: str = "AVRO", text: str = "", version: int = 0) -> Html:
+    """A new version of a subject gets the references of the `version` whose text it begins with."""
+    kept = {"subject": subject, "references_of": str(version)}
     return action(
         "Register a new version" if subject else "Register a schema",
         "/schemas",
         element("p", "It is only registered if it is compatible with the earlier versions.", class_="quiet"),
-        element("input", type="hidden", name="subject", value=subject)
+        join(*hidden_fields(kept))
         if subject
         else labelled("Subject", text_field("subject", required=True, placeholder="orders-value")),
         labelled("Type", select("type", TYPES.items(), kind)),
         labelled("Schema", element("textarea", text, name="schema", rows=min(text.count("\n") + 4, 24), required=True)),
         button="Check and register",
-        present={"subject": subject, "type": kind, "schema": text} if subject else None,
+        present={**kept, "type": kind, "schema": text} if subject else None,
     )
 
 
@@ -204,7 +221,9 @@ def subject_page(view: SubjectVersions, *, can_change: bool) -> Html:
         element("h1", spaced(view.subject)),
         comparison,
         compared,
-        registration(view.subject, right.type, text) if can_change and len(text) <= CHARACTERS_MAX else None,
+        registration(view.subject, right.type, text, right.version)
+        if can_change and len(text) <= CHARACTERS_MAX
+        else None,
         *_changes(view) if can_change else (),
         section="schemas",
     )
