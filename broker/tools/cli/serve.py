@@ -197,7 +197,7 @@ def _print_ready(config: BrokerConfig, started: Started, *, as_json: bool) -> No
         return
     print(f"Millstream is ready.\n  bootstrap   {bootstrap}\n  data        {directory}\n  durability  {guarantee}")
     print(f"  parsers     {describe_parsers()}")
-    in_container = IMAGE_VARIABLE in os.environ
+    in_container = _is_in_network_of_container()
     print(f"  console     {console_text(config, started.console, in_container=in_container)}")
     if started.schema_registry:
         print(f"  schemas     {registry_text(config, started.schema_registry, in_container=in_container)}")
@@ -209,6 +209,14 @@ def _print_ready(config: BrokerConfig, started: Started, *, as_json: bool) -> No
     message = os.environ.get("MILLSTREAM_READY_MESSAGE")
     if message:
         print(message, flush=True)
+
+
+def _is_in_network_of_container() -> bool:
+    if IMAGE_VARIABLE not in os.environ:
+        return False
+    from millstream.broker.tools.cli.image.defaults import has_host_network
+
+    return not has_host_network()
 
 
 def console_text(config: BrokerConfig, address: str, *, in_container: bool) -> str:

@@ -536,6 +536,29 @@ def test_unread_file_is_only_reported_when_the_node_is_as_safe_without_it(contai
 
 
 @pytest.mark.parametrize(
+    ("variables", "hosts"),
+    [
+        ({}, ["127.0.0.1"]),
+        ({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://[::1]:1"}, ["::1"]),
+        ({"KAFKA_ADVERTISED_LISTENERS": "OUT_PLAINTEXT://kafka:1,PLAINTEXT://127.0.0.1:2"}, ["0.0.0.0", "127.0.0.1"]),
+        (
+            {"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:1", "KAFKA_LISTENERS": "PLAINTEXT://0.0.0.0:1"},
+            ["0.0.0.0"],
+        ),
+    ],
+)
+def test_only_chosen_ports_are_open_to_the_network_of_the_host(container, variables, hosts):
+    variables |= {"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:PLAINTEXT,OUT_PLAINTEXT:PLAINTEXT"}
+    container.write("proc/sys/net/ipv4/conf/docker0/forwarding", "")  # as in a pod that also runs Docker
+    container.start(**variables)
+    assert {container.config.admin_host, *(each.host for each in container.config.listeners)} == {"0.0.0.0"}
+
+    container.write("proc/sys/net/core/netdev_max_backlog", "")
+    container.start(**variables)
+    assert (container.config.admin_host, [each.host for each in container.config.listeners]) == ("127.0.0.1", hosts)
+
+
+@pytest.mark.parametrize(
     ("variables", "host"), [({}, "0.0.0.0"), ({"KAFKA_LISTENERS": "PLAINTEXT://127.0.0.1:9092"}, "127.0.0.1")]
 )
 def test_ports_are_open_in_a_virtual_machine_unless_the_listener_is_on_loopback(container, variables, host):
