@@ -26,6 +26,8 @@ T = TypeVar("T")
 # The longest pattern in characters, with repetitions written out, as the compiler does: a{100} has 100. Each character
 # takes up to 15 µs and a few hundred bytes.
 PATTERN_LENGTH_MAX = 4096
+# The same for a mere list of names, as in a|b|c, whose characters take a quarter of that time.
+LIST_LENGTH_MAX = 4 * PATTERN_LENGTH_MAX
 CACHED_PATTERNS_MAX = 64
 # The CPU time for the matches of one request, on a worker thread and on the event loop, and for one name.
 WORKER_S_MAX, EVENT_LOOP_S_MAX, NAME_S_MAX = 2.0, 0.1, 0.01
@@ -44,6 +46,9 @@ _CLASSES = {
     "S": r"\x00-\x08\x0e-\x1f\P{ASCII}!-\x7f",
     "W": r"\x00-/:-@\[-^`\P{ASCII}\x7b-\x7f",
 }
+# Each name may have a group and anchors, as in librdkafka's (^a$)|(^b$), and so may the whole list.
+_LISTED_NAME = r"[(^]{0,3}+(?:\?:)?+(?:[\w.-]|\\[.-]){1,249}+[$)]{0,3}+"
+_LIST = rf"{_LISTED_NAME}(?:\|{_LISTED_NAME})++"
 _SET = r"\[\^?+\]?+(?:\[:\^?[a-z]+:\]|\\.|[^\]])*+\]?"
 _ESCAPE = r"""
     \\x\{(?P<hexadecimal>[0-9a-fA-F]+)\} | \\(?P<octal>0[0-7]{0,2}|[1-7][0-7]{1,2}) | \\c(?P<control>[A-Za-z])
@@ -128,12 +133,16 @@ def compile_pattern(pattern: str, *, for_all_alphabets: bool = False) -> Pattern
     # Imported late: most nodes never see a pattern.
     import regex
 
-    too_long = f"a regular expression is too long: the limit is {PATTERN_LENGTH_MAX} characters, and a{{100}} has 100"
-    if len(pattern) > PATTERN_LENGTH_MAX:
+    is_list = len(pattern) <= LIST_LENGTH_MAX and re.fullmatch(_LIST, pattern, re.ASCII) is not None
+    too_long = (
+        f"a regular expression is too long: the limit is {PATTERN_LENGTH_MAX} characters, and a{{100}} has 100. "
+        f"A list of names may have {LIST_LENGTH_MAX}"
+    )
+    if len(pattern) > PATTERN_LENGTH_MAX and not is_list:
         raise ValueError(too_long)
     try:
         text = re.sub(_PART, partial(_rewritten, for_all_alphabets), pattern, flags=re.VERBOSE | re.DOTALL)
-        if _written_length(text) <= PATTERN_LENGTH_MAX:
+        if is_list or _written_length(text) <= PATTERN_LENGTH_MAX:
             return regex.compile(text, cache_pattern=False)
     except (regex.error, ValueError) as error:
         advice = ". Any text is `.*`, and not `*`" if pattern.startswith("*") else ""

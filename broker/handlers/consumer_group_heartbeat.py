@@ -8,7 +8,7 @@ Unlike Kafka:
 - a member that was removed before its group became a classic group gets UNKNOWN_MEMBER_ID and joins again, if the
   policy allows it. Kafka returns GROUP_ID_NOT_FOUND, which ends Java's consumer.
 - regular expressions may contain lookaheads and backreferences. They may have 4096 characters, and a{100} counts as
-  100 of them. Some braces that are text in RE2/J have a meaning, as in a{,3}.
+  100 of them. A list of names may have 16384. Some braces that are text in RE2/J have a meaning, as in a{,3}.
 - the first heartbeat with a regular expression already gets partitions, so that the consumer starts sooner. A change of
   ACLs changes the matching topics within seconds. Kafka needs up to `group.consumer.regex.refresh.interval.ms`.
 """

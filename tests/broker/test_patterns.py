@@ -9,7 +9,7 @@ import zlib
 
 import pytest
 
-from millstream.broker.patterns import PATTERN_LENGTH_MAX, MatchingTime, compile_pattern, name_matcher
+from millstream.broker.patterns import LIST_LENGTH_MAX, PATTERN_LENGTH_MAX, MatchingTime, compile_pattern, name_matcher
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 
@@ -33,12 +33,23 @@ def test_usual_repetitions_are_accepted(pattern: str, name: str) -> None:
     assert name_matcher(pattern)(name)
 
 
+@pytest.mark.parametrize(("whole", "each"), [("{}", "{}"), ("^(?:{})$", "{}"), ("{}", "(^{}$)")])
+@pytest.mark.parametrize("dot", [".", r"\."])
+def test_long_list_of_names_is_accepted(whole: str, each: str, dot: str) -> None:
+    names = (each.format(f"billing{dot}invoices-of-tenant_{number}") for number in range(300))
+    matches = name_matcher(whole.format("|".join(names)))
+    assert [matches(f"billing.invoices-of-tenant_{number}") for number in (0, 299, 300)] == [True, True, False]
+
+
 @pytest.mark.parametrize(
     "pattern",
     [
         "(",
         "(a|aa)+b",
         "a" * (PATTERN_LENGTH_MAX + 1),
+        "a|" * (LIST_LENGTH_MAX // 2) + "a",
+        "a.*|" * (PATTERN_LENGTH_MAX // 4) + "a",
+        "(a|" * 2000 + "a" + "|a)" * 2000,
         "(" * 2000 + ")" * 2000,
         # These would need all memory.
         "((a{1000}){1000}){1000}",
@@ -51,7 +62,7 @@ def test_usual_repetitions_are_accepted(pattern: str, name: str) -> None:
         "(a|(?1))",
         "(?P<n>a|(?P>n))",
     ],
-    ids=range(13),
+    ids=range(16),
 )
 def test_pattern_that_would_block_the_node_is_refused(pattern: str) -> None:
     with pytest.raises(KafkaError) as refused:
