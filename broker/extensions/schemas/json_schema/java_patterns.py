@@ -12,8 +12,10 @@ from collections.abc import Iterable
 _PART = re.compile(
     r"\\Q(?P<quoted>.*?)(?:\\E|\Z)|(?P<set>\[(?:\\.|[^\]\\])*+\])|\\[pPux]\{[^{}]*\}|\\.|\{[0-9]+,?[0-9]*\}|[{}]", re.S
 )
-_MEMBER = re.compile(r"\\Q(?P<quoted>.*?)\\E|(?P<class>\\[dswDSW]|\\[pP]\{[^{}]*\})(?P<hyphen>-)?|\\.", re.S)
+_MEMBER = re.compile(r"\\Q(?P<quoted>.*?)\\E|(?P<class>\\[dhswDSW]|\\[pP](?:\{[^{}]*\}|\w))(?P<hyphen>-)?|\\.", re.S)
 _SPELLINGS = {"{": r"\{", "}": r"\}", r"\<": "<", r"\>": ">", r"\A": "^", r"\Z": "$", r"\z": "$"}
+_SPELLINGS[r"\R"] = r"(?:\r\n|[\n-\r\u{85}\u{2028}\u{2029}])"
+_HORIZONTAL_SPACES = r"\t\p{Zs}\u{180e}"
 _ASCII = "".join(map(chr, range(128)))
 # The classes that only Java has under these names.
 _CLASSES = {
@@ -51,6 +53,8 @@ def _rewritten_member(part: re.Match[str]) -> str:
 
 def _members_of(escape: str) -> str:
     """The content of a set that equals one of Java's classes, or "" for any other escape."""
+    if escape == r"\h":
+        return _HORIZONTAL_SPACES
     members = _CLASSES.get(escape[3:-1], "")
     if members and escape[1] == "P":
         return _escaped(each for each in _ASCII if each not in members) + r"\u{80}-\u{10ffff}"

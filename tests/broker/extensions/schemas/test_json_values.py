@@ -113,8 +113,10 @@ def test_pattern_that_backtracks_too_often_is_an_error_and_no_verdict(place):
         (r"^[\p{Alnum}-_{]+\d-\w$", "a-_{7-b", "a^7-b"),
         (r"^\Q1.5 [€]\d\E+$", r"1.5 [€]\dd", r"105 [€]\d"),
         (r"^\[\d[\]\Q^-\E]$", "[7^", "[7_"),
+        (r"^[\pL-_]+$", "Zoë-a_b", "R2D2"),
+        (r"^a\h[\h-_]\R\R$", "a\t-\r\n\n", "a\n-\r\n\n"),
     ],
-    ids=range(14),
+    ids=range(16),
 )
 def test_ordinary_pattern_is_understood(pattern, right, wrong):
     writer = encoder({"pattern": pattern})
