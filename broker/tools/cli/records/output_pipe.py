@@ -24,8 +24,10 @@ from millstream.protocol import TopicPartition
 
 # How long the reader gets to close the pipe after the last line. A small output fits into the pipe, so no write fails.
 CLOSE_WAIT_MS = 250
-# How long the reader may take no byte before we stop waiting for it: normally, and after a signal or an error.
+# How long the reader may take no byte before we stop waiting for it: in a rebalance, at the end, and after a signal or
+# an error. A slow job reads hundreds of records at once, and then nothing until it has finished them.
 STALL_S_MAX = REBALANCE_TIMEOUT_MS / 1000
+END_STALL_S_MAX = 3600.0
 LAST_STALL_S_MAX = 5.0
 # No event says that a pipe has become empty, so it is checked at this interval.
 CHECK_MS = 5

@@ -18,7 +18,13 @@ from millstream.broker.tools.cli.options import needing
 from millstream.broker.tools.cli.output import progress_bar, say
 from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.broker.tools.cli.records.interrupts import Interrupts, ended_like_ctrl_c
-from millstream.broker.tools.cli.records.output_pipe import BLOCK_BYTES, CLOSE_WAIT_MS, LAST_STALL_S_MAX, OutputPipe
+from millstream.broker.tools.cli.records.output_pipe import (
+    BLOCK_BYTES,
+    CLOSE_WAIT_MS,
+    END_STALL_S_MAX,
+    LAST_STALL_S_MAX,
+    OutputPipe,
+)
 from millstream.broker.tools.cli.records.subscription import Subscription, Wanted
 from millstream.broker.tools.cli.topics.patterns import chosen_topics, pattern_of
 
@@ -58,7 +64,7 @@ def print_topic(client: Client, wanted: Wanted, properties: Properties, output: 
         output.print_all(batches, subscription.progress, pipe)
         if pipe is not None:
             pipe.counts_after_close |= output.has_reached_limit  # the user has chosen the number of records
-            pipe.wait()
+            pipe.wait(END_STALL_S_MAX)
             if output.count and not pipe.counts_after_close:
                 pipe.is_closed(CLOSE_WAIT_MS)
     if waits:
