@@ -14,6 +14,8 @@ A member has *ended* if it has left its group, or has closed its connection whil
 A member is *late* if it does not react in time. Its test has not closed it, or it polls only later, or it is very busy.
 The broker cannot tell these apart, so the reset removes the member, and goes on. If it returns, the next test may
 already have written records. So OffsetFetch sends it to the first record, unless its group has committed an offset.
+Before it joins again, it may commit the records that kept it busy. An error would end many applications, so that commit
+succeeds. It is not stored, just as the reset has deleted the earlier ones.
 """
 
 from __future__ import annotations
@@ -98,7 +100,7 @@ class OpenMembers:
     def apis(self, apis: Mapping[int, Api]) -> dict[int, Api]:
         """The same APIs, with handlers that note and dismiss members."""
         handlers = dict.fromkeys((ApiKey.JOIN_GROUP, ApiKey.HEARTBEAT, ApiKey.LEAVE_GROUP, *HEARTBEATS), self._handle)
-        handlers[ApiKey.OFFSET_FETCH] = self._fetch_offsets
+        handlers |= {ApiKey.OFFSET_FETCH: self._fetch_offsets, ApiKey.OFFSET_COMMIT: self._commit}
         watched = handlers.keys() & apis.keys()
         return {**apis, **{key: replace(apis[key], handle=partial(handlers[key], apis[key])) for key in watched}}
 
@@ -192,6 +194,12 @@ class OpenMembers:
             member.has_started = former.has_started
         self._note(session, key, member)
         return member
+
+    async def _commit(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
+        member = self._members.get((context.session.client_host, context.session.client_port, request.group_id))
+        if member is not None and member.is_late:
+            return refusal(api, request, ErrorCode.NONE, context.api_version)
+        return await serve_request(api, services, context, request)
 
     async def _fetch_offsets(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
         response = await serve_request(api, services, context, request)

@@ -237,7 +237,7 @@ def test_open_transaction_is_aborted_and_an_idle_transactional_producer_continue
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
-def test_late_consumer_is_named_at_a_timeout_and_can_neither_commit_nor_keep_its_partitions(cluster, client, protocol):
+def test_late_consumer_is_named_at_a_timeout_and_keeps_neither_offsets_nor_partitions(cluster, client, protocol):
     settings = {"group_id": "billing", "group_protocol": protocol, "client_id": "forgotten"}
     old, new = (consumer(cluster.bootstrap, **settings) for _ in range(2))
     with closing(old), closing(new):
@@ -250,10 +250,13 @@ def test_late_consumer_is_named_at_a_timeout_and_can_neither_commit_nor_keep_its
         cluster.reset()
 
         assert list_groups(client) == []
-        with pytest.raises(KafkaException):
-            old.commit(last, asynchronous=False)
+        assert [each.error for each in old.commit(last, asynchronous=False)] == [None]  # it may only have been busy
+        assert committed_offsets(client, "billing") == {}
         new.subscribe(["orders"])
-        assert take(new, 1)[0].value() == b"seed"
+        [first] = take(new, 1)
+        assert first.value() == b"seed"
+        new.commit(first, asynchronous=False)
+        assert committed_offsets(client, "billing") == {("orders", first.partition()): 1}
 
 
 @pytest.mark.exhaustive
