@@ -46,19 +46,21 @@ class Site(msgspec.Struct):
     problem: str = ""
 
 
-def list_sites(client: Client) -> list[Site]:
-    """The sites whose topics the client's user may describe. Raises ClientError or KafkaError."""
+def list_sites(client: Client, refusal: type[Exception] = KafkaError, count_max: int | None = None) -> list[Site]:
+    """The first sites, by name, whose topics the client's user may describe. Raises ClientError or KafkaError.
+
+    `refusal` is what the client raises for a topic that its user may not read."""
+    topics = client.retry(lambda: client.metadata(None)).topics
+    found = {match[1]: topic for topic in topics if (match := SITE_TOPICS.fullmatch(topic.name or ""))}
     sites = []
-    for topic in client.retry(lambda: client.metadata(None)).topics:
-        if match := SITE_TOPICS.fullmatch(topic.name or ""):
-            try:
-                is_led = any(each.leader_id >= 0 for each in topic.partitions)
-                sites.append(
-                    read_site(client, match[1]) if is_led else Site(match[1], problem=f"{match[0]} is offline")
-                )
-            except (ClientError, KafkaError) as error:
-                sites.append(Site(match[1], problem=f"{match[0]} cannot be read: {error}"))
-    return sorted(sites, key=lambda site: site.name)
+    for name in sorted(found)[:count_max]:
+        topic = found[name]
+        try:
+            is_led = any(each.leader_id >= 0 for each in topic.partitions)
+            sites.append(read_site(client, name) if is_led else Site(name, problem=f"{topic.name} is offline"))
+        except (ClientError, KafkaError, refusal) as error:
+            sites.append(Site(name, problem=f"{topic.name} cannot be read: {error}"))
+    return sites
 
 
 def read_site(client: Client, name: str) -> Site:

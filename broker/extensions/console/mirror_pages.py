@@ -9,6 +9,7 @@ from http import HTTPStatus
 import msgspec
 
 from millstream.broker.client.mirrors import (
+    ACCEPT_LOSS,
     STALLED,
     ChangeTopics,
     Command,
@@ -19,12 +20,15 @@ from millstream.broker.client.mirrors import (
     TopicStatus,
     Totals,
 )
+from millstream.broker.client.sites import SITE_TOPICS, Site, list_sites
 from millstream.broker.extensions.console.confirmation import Effect, confirm, is_from_page, preview_page, require_name
 from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
     REFRESH_S,
     UNKNOWN,
+    at_least,
     duration,
     fact_list,
     labelled,
@@ -36,6 +40,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     text_field,
     with_code,
 )
+from millstream.broker.extensions.console.rendering.times import time_element
 from millstream.broker.metadata.mirrors import MirrorState
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import DESCRIBE_CLUSTER
@@ -62,6 +67,7 @@ FAILED = MirrorState.FAILED.name
 @dataclass(slots=True)
 class MirrorList:
     mirrors: Sequence[MirrorStatus] = ()
+    sites: Sequence[Site] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +99,13 @@ async def mirror_list(visitor: Visitor, name: str = "", skip: int = 0) -> list[M
     if name and not found:
         raise HttpError(HTTPStatus.NOT_FOUND, f"there is no mirror {name} any more")
     return found
+
+
+async def site_list(visitor: Visitor) -> list[Site]:
+    """The sites that merge their records into this cluster. Raises HttpError."""
+    if not any(map(SITE_TOPICS.fullmatch, visitor.view.whole(DESCRIBE_CLUSTER).topics_by_name)):
+        return []
+    return await run_operation(visitor, lambda client: list_sites(client, HttpError, ROWS_MAX))
 
 
 async def plan_change(visitor: Visitor, name: str, parameters: Mapping[str, str]) -> MirrorPlan:
@@ -132,11 +145,12 @@ async def _command(visitor: Visitor, command: Command) -> bytes:
     return bytes(response.result)
 
 
-def mirrors_page(mirrors: Sequence[MirrorStatus]) -> Html:
+def mirrors_page(mirrors: Sequence[MirrorStatus], sites: Sequence[Site] = ()) -> Html:
+    content = None
     if mirrors:
         columns = ("Mirror", "Other cluster", "State", "#Topics", "#Lag", "#Behind", "#Lost offsets")
         content = join(table(columns, map(_mirror_row, mirrors[:ROWS_MAX])), _rest(len(mirrors)))
-    else:
+    elif not sites:
         content = element(
             "div",
             element("p", "No topics are copied from another cluster yet. This begins it:"),
@@ -146,9 +160,25 @@ def mirrors_page(mirrors: Sequence[MirrorStatus]) -> Html:
     return page(
         "Mirrors",
         element("h1", "Mirrors"),
-        element("div", content, id="live", data_refresh=REFRESH_S),
+        element("div", content, _sites(sites) if sites else None, id="live", data_refresh=REFRESH_S),
         section="mirrors",
     )
+
+
+def _sites(sites: Sequence[Site]) -> Html:
+    rows = [(each.name, each.cluster_id or UNKNOWN, _last_sent(each), each.problem) for each in sites]
+    more = f"The first {ROWS_MAX}. `millstream mirrors list` shows all."
+    return join(
+        element("h2", "Sites that merge into this cluster"),
+        table(("Site", "Cluster", "Last sent", "Problem"), rows),
+        element("p", with_code(more), class_="quiet") if len(sites) == ROWS_MAX else None,
+    )
+
+
+def _last_sent(site: Site) -> Html | str:
+    if site.sent_ms is None:
+        return UNKNOWN if site.problem else "never"
+    return time_element(site.sent_ms)
 
 
 def _mirror_row(mirror: MirrorStatus) -> Sequence[object]:
@@ -181,8 +211,12 @@ def _other_side(mirror: MirrorStatus) -> str:
 
 def _numbers(totals: Totals) -> tuple[str, str, str]:
     """The lag in records and in time, and the lost records."""
-    behind_s = None if totals.behind_ms is None else totals.behind_ms / 1000
-    return number(totals.lag), duration(behind_s), number(totals.lost_records)
+    copied = max(1, totals.partitions - totals.stopped_partitions)
+    lag = at_least(totals.lag or 0, is_complete=totals.known_lags >= copied)
+    behind = at_least(
+        totals.behind_ms or 0, is_complete=totals.known_delays >= copied, text=lambda ms: duration(ms / 1000)
+    )
+    return lag, behind, number(totals.lost_records)
 
 
 def _states(totals: Totals) -> Html | str:
@@ -208,9 +242,12 @@ def mirror_page(mirror: MirrorStatus, *, can_change: bool, skip: int = 0) -> Htm
     totals = mirror.totals or Totals()
     partitions = [(topic, each) for topic in mirror.topics for each in topic.partitions]
     lag, behind, lost = _numbers(totals)
-    ends = ("#Sent up to", "#End here") if _is_outgoing(mirror) else ("#End here", "#End there")
+    ends = ("#Next to send", "#End here") if _is_outgoing(mirror) else ("#End here", "#End there")
     columns = ("Topic", "#Partition", "State", "#Lag", "#Behind", *ends, "#Lost")
     sentences = [each for each in (mirror.problem, mirror.warning) if each]
+    if any(each.unaccepted_records for _, each in partitions):
+        accept = ACCEPT_LOSS.format(mirror.name)
+        sentences.append(f"Records were deleted before they were sent. `{accept}` ends the health warning.")
     events = [(topic.name, each.partition, event) for topic, each in partitions for event in each.events]
     return page(
         mirror.name,
@@ -236,7 +273,10 @@ def mirror_page(mirror: MirrorStatus, *, can_change: bool, skip: int = 0) -> Htm
             else None,
             _rest(len(events)),
             element("h2", "Not copied") if mirror.skipped else None,
-            table(("Kind", "Name", "Why"), [(each.kind, each.name, each.why) for each in mirror.skipped[:ROWS_MAX]])
+            table(
+                ("Kind", "Name", "Why"),
+                [(each.kind, each.name, with_code(each.why)) for each in mirror.skipped[:ROWS_MAX]],
+            )
             if mirror.skipped
             else None,
             _rest(len(mirror.skipped)),
@@ -315,9 +355,9 @@ def plan_page(plan: MirrorPlan) -> Html:
 def _effect(plan: MirrorPlan) -> Effect:
     concerned = f"This concerns {count_text(len(plan.concerned), 'topic')}:" if plan.concerned else "No topic matches."
     return Effect(
-        title=ACTIONS[plan.action],
+        title=f"{plan.action.capitalize()} is not possible now" if plan.refusals else ACTIONS[plan.action],
         button=plan.action.capitalize(),
-        losses=[FINAL[plan.action]] if plan.action in FINAL else [],
+        losses=[FINAL[plan.action]] if plan.action in FINAL and not plan.refusals else [],
         # The messages have numbers that move. A further message is a further loss.
         basis=[plan.concerned, len(plan.messages)],
         counts=plan.messages,

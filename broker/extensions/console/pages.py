@@ -50,6 +50,7 @@ from millstream.broker.extensions.console.mirror_pages import (
     mirrors_page,
     plan_change,
     plan_page,
+    site_list,
 )
 from millstream.broker.extensions.console.parameters import (
     Parameters,
@@ -265,8 +266,8 @@ class Pages:
     async def _find_mirror(self, visit: Visit) -> Found | None:
         match visit.rest:
             case []:
-                mirrors = await mirror_list(visit.visitor)
-                return Found([MirrorList(mirrors)], partial(mirrors_page, mirrors))
+                mirrors, sites = await mirror_list(visit.visitor), await site_list(visit.visitor)
+                return Found([MirrorList(mirrors, sites)], partial(mirrors_page, mirrors, sites))
             case [name]:
                 skip = whole_number(visit.query, "skip") or 0
                 [mirror] = await mirror_list(visit.visitor, name, skip)

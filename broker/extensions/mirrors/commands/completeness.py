@@ -134,8 +134,15 @@ def _risk_of(status: PartitionStatus, end_offset: int) -> str:
     Empty if nothing is known to be missing. `end_offset` is where the copy ended, or -1 if that is not known yet."""
     if status.state == MirrorState.LOG_TRUNCATION.name:
         return "it may have other records than the source, because the two were still being compared"
-    if status.lag is None:
+    if status.lag is None and status.source_end_offset < 0:
         return "the source has not been reached since this node started, so the missing records are not known"
+    if status.lag is None or (status.lag and (status.reason or status.state != MirrorState.MIRRORING.name)):
+        # The end of the source is from before a pause or a failure.
+        first = status.end_offset if end_offset < 0 else end_offset
+        known = f". It is at least {count}" if (count := status.source_end_offset - first) > 0 else ""
+        return (
+            f"the source is not being read, so the number of missing records from offset {first} on is unknown{known}"
+        )
     if end_offset < 0 and status.lag:
         return f"up to {status.lag} records of the source are missing, from offset {status.end_offset} on or later"
     if 0 <= end_offset < status.source_end_offset:

@@ -111,6 +111,7 @@ def _known(
         if (totals := statuses[mirrored.mirror].totals) is not None:
             totals.topics += 1
             totals.partitions += count
+            totals.stopped_partitions += count if state == MirrorState.STOPPED else 0
             totals.stalled_partitions += sum(mirrored.state_of(index) is MirrorState.MIRRORING for index in offline)
             name = _NAMES[state]
             totals.states[name] = totals.states.get(name, 0) + 1
@@ -178,7 +179,8 @@ def _of_node(mirrors: Mirrors, command: DescribeMirrors) -> Steps[list[MirrorSta
 def _delay(mirrored: MirroredPartition, now_s: float, *, is_stalled: bool) -> tuple[int | None, int | None]:
     """How far a copy is behind: the `lag` and `behind_ms` of its status."""
     progress = mirrored.progress
-    lag = max(0, progress.source_end - mirrored.durable_end_offset) if progress.source_end >= 0 else None
+    is_known = progress.source_end >= 0 and mirrored.is_wanted  # a paused copy does not ask for the source's end
+    lag = max(0, progress.source_end - mirrored.durable_end_offset) if is_known else None
     if progress.complete_s is None:
         return lag, round((now_s - progress.advanced_s) * 1000) if is_stalled else None
     behind_s = now_s - progress.complete_s
@@ -226,8 +228,7 @@ def _merged(
             ends.update(((topic, index), end) for topic, found in status.ends.items() for index, end in found.items())
             continue
         if known.totals is not None and status.totals is not None:
-            known.totals.add(status.totals.lag, status.totals.behind_ms)
-            known.totals.stalled_partitions += status.totals.stalled_partitions
+            known.totals.add_progress(status.totals)
         for topic in status.topics:
             yield
             for each in topic.partitions:
@@ -263,7 +264,9 @@ def _complete_outgoing(status: MirrorStatus, ends: Mapping[tuple[str, int], int]
     for topic in status.topics:
         status.totals.topics += 1
         status.totals.partitions += len(topic.partitions)
-        status.totals.states[topic.state] = status.totals.states.get(topic.state, 0) + 1
+        failed = MirrorState.FAILED.name
+        state = failed if any(each.state == failed for each in topic.partitions) else topic.state
+        status.totals.states[state] = status.totals.states.get(state, 0) + 1
         for each in topic.partitions:
             status.totals.add(each.lag, each.behind_ms)
             status.totals.lost_records += each.lost_records

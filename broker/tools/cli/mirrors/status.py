@@ -99,7 +99,9 @@ def _has_failed(topic: TopicStatus) -> bool:
 def _total_lag(status: MirrorStatus) -> int | None:
     """The sum of the lags of all mirrored partitions. None if the lag of a partition is not known."""
     lags = [partition.lag for topic in status.topics for partition in topic.partitions if topic.state != STOPPED]
-    return None if None in lags else sum(lag for lag in lags if lag is not None)
+    return (
+        None if None in lags or (status.problem and not status.topics) else sum(lag for lag in lags if lag is not None)
+    )
 
 
 def status(client: Client, name: Name, topics: Topics = ".*", as_json: Json = False) -> None:

@@ -7,7 +7,10 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 from support import waiting
-from support.processes.console_client import CHANGED, ConsoleClient, console_url
+from support.mirrors.on_threads import TopicMirror
+from support.processes.console_client import CHANGED, ConsoleClient, console_url, text_of
+from support.processes.ports import free_ports
+from support.thread_node import ThreadNode
 
 import millstream
 from millstream.broker.client.mirrors import Event, MirrorStatus, PartitionStatus, Skipped, TopicStatus, Totals
@@ -59,6 +62,61 @@ def test_page_of_a_site_shows_its_warning_and_offers_no_promotion() -> None:
     assert "wo sites have the same name" in page
     assert ("Target" in page, "Source" in page, "promote" in page) == (True, False, False)
     assert "name used twice" in mirrors_page([mirror])
+
+
+def test_totals_are_not_exact_while_a_partition_is_unknown() -> None:
+    def shown(*partitions: tuple[int | None, int | None], stopped: int = 0) -> str:
+        totals, of_node = Totals(partitions=len(partitions) + stopped, stopped_partitions=stopped), Totals()
+        for lag, behind_ms in partitions:
+            of_node.add(lag, behind_ms)
+        totals.add_progress(of_node)
+        return text_of(mirror_page(MirrorStatus("main", totals=totals), can_change=False))
+
+    assert "Lag unknown Behind unknown" in shown((0, 0), (None, None))
+    assert "Lag 500 Behind unknown" in shown((0, 0), (500, None))
+    assert "Lag at least 7 Behind at least 3 s" in shown((7, 3000), (None, None))
+    assert "Lag 0 Behind 0 s" in shown((0, 0), stopped=2)
+
+
+@pytest.fixture
+def nodes(tmp_path):
+    """A node with its console, and another node."""
+    [port] = free_ports(1)
+    with ThreadNode(tmp_path / "here", {"admin.port": str(port)}) as here, ThreadNode(tmp_path / "there") as there:
+        yield here, ConsoleClient(f"http://127.0.0.1:{port}"), there
+
+
+def test_paused_mirror_has_an_unknown_lag_and_its_previews_say_so(nodes) -> None:
+    here, console, there = nodes
+    there.create("orders", "ab")
+    with TopicMirror(there, here, "orders") as mirror:
+        mirror.follow()
+        assert "Lag 0" in text_of(console.page("/mirrors/main"))
+        mirror.pause("orders")
+        waiting.wait_until(lambda: "Lag unknown" in text_of(console.page("/mirrors/main")))
+        there.write("orders", "cde")
+
+        failover = console.preview("/mirrors/main/change?action=failover")
+        promotion = console.preview("/mirrors/main/change?action=promote")
+
+    assert "the number of missing records from offset 2 on is unknown" in failover.text
+    assert "Promote is not possible now orders-0: 3 records are not copied yet" in promotion.text
+    assert "Copying ends" not in promotion.text
+
+
+def test_centre_lists_its_sites_and_a_site_shows_its_failed_partition(nodes) -> None:
+    here, console, there = nodes
+    there.create("readings", "a")
+    assert not run(["mirrors", "create", "north", "--to", here.bootstrap, "--merge", "-b", there.bootstrap])
+    waiting.wait_until(lambda: any(each["sent_ms"] for each in console.view("/mirrors")["sites"]))
+    assert f"north {there.services.cluster_id} 20" in text_of(console.page("/mirrors"))
+
+    there.create("large", configs={"max.message.bytes": "50"})
+    here.create("large", "a")
+    back = ["mirrors", "create", "back", "--to", there.bootstrap, "--merge", "--topics", "large", "-b", here.bootstrap]
+    assert not run(back)
+    waiting.wait_until(lambda: f"back {there.bootstrap} failed" in text_of(console.page("/mirrors")))
+    assert not run(["mirrors", "delete", "back", "-b", here.bootstrap])
 
 
 @pytest.mark.parametrize("action", ["promote", "failover", "recover"])

@@ -163,5 +163,12 @@ def test_failover_warns_unless_the_copy_is_known_to_be_complete():
     assert not at_risk([status(lag=0)], EMPTY_IMAGE)
 
 
+@pytest.mark.parametrize(("state", "lag"), [("PAUSED", None), ("STALLED", 7), ("FAILED", 7)])
+def test_failover_gives_an_old_lag_only_as_the_least_that_is_missing(state, lag):
+    [risk] = at_risk([status(state, lag=lag, end_offset=3, source_end_offset=10)], EMPTY_IMAGE)
+
+    assert risk.endswith("from offset 3 on is unknown. It is at least 7")
+
+
 def test_setting_or_permission_that_one_response_lacks_is_not_removed():
     assert not Absences().gone(["retention.ms"], refresh_interval_ms=60_000)
