@@ -80,6 +80,7 @@ class Kind(StrEnum):
     MIRROR_FAILED = "mirror_failed"
     MIRROR_BACKLOG = "mirror_backlog"
     MIRROR_LOST_RECORDS = "mirror_lost_records"
+    MIRROR_NAME_USED_TWICE = "mirror_name_used_twice"
     REMOTE_UPLOADS_FAIL = "remote_uploads_fail"
     REMOTE_READS_FAIL = "remote_reads_fail"
     REMOTE_LISTINGS_FAIL = "remote_listings_fail"
@@ -97,6 +98,7 @@ class Kind(StrEnum):
 ADVISORY = {Kind.SETTINGS_DIFFER, Kind.SETTING_WITHOUT_EFFECT, Kind.LEFTOVER_FILES, Kind.OUTSIDE_SERVICE_FAILS}
 ADVISORY |= {Kind.STORE_VARIABLE_CONFLICTS, Kind.REMOTE_OBJECTS_UNKNOWN, Kind.REMOTE_OBJECTS_INHERITED}
 ADVISORY |= {Kind.RETENTION_TURNED_OFF}  # the operator may need the old records for days
+ADVISORY |= {Kind.MIRROR_NAME_USED_TWICE}  # no record is lost, and it lasts for a while after the correction
 
 
 class Finding(msgspec.Struct, frozen=True):

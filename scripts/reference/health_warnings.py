@@ -194,7 +194,7 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "from its server.",
     ),
     Kind.MIRROR_FAILED: (
-        "A mirror has stopped copying some partitions.",
+        "A mirror has stopped copying some partitions, or cannot begin.",
         "[`millstream mirrors status`](mirrors.md#states) says why, and what to do.",
     ),
     Kind.MIRROR_BACKLOG: (
@@ -204,6 +204,10 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
     Kind.MIRROR_LOST_RECORDS: (
         "Records were deleted before an outgoing mirror had sent them.",
         "Raise `retention.bytes`. `millstream mirrors accept-loss` ends the warning.",
+    ),
+    Kind.MIRROR_NAME_USED_TWICE: (
+        "In the last 15 minutes, another site has sent to the centre under the name of this site's mirror.",
+        "Give one of the [sites](../guides/sites.md) a mirror with another name.",
     ),
     Kind.GROUPS_NOT_REWOUND: (
         "A restored node has not yet checked whether groups are beyond the end of its partitions.",

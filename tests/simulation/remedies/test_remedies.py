@@ -89,6 +89,9 @@ REMEDIES = {
     Kind.MIRROR_LOST_RECORDS: [
         "broker/extensions/mirrors/test_unsent_records.py::test_loss_is_counted_at_once_and_warns_until_it_is_accepted"
     ],
+    Kind.MIRROR_NAME_USED_TWICE: [
+        "broker/extensions/mirrors/test_merging.py::test_two_sites_with_one_name_are_noticed_and_lose_nothing"
+    ],
     Kind.REMOTE_UPLOADS_FAIL: [data.store_accepts_uploads_again],
     Kind.REMOTE_READS_FAIL: [data.store_answers_reads_again],
     Kind.REMOTE_LISTINGS_FAIL: [f"{STORES}::test_health_names_a_refused_operation_until_the_work_resumes"],

@@ -383,7 +383,7 @@ async def _sync_outgoing(mirrors: Mirrors, name: str, settings: MirrorSettings) 
     # Read the status first, so that the records which it counts as sent were sent before the group offsets are copied.
     # Offsets can only be translated for records that the target already has.
     status = await describe_one(mirrors, name)
-    skipped, ends = await sync_now(name, settings, mirrors.services)
+    skipped, ends = await sync_now(status, settings, mirrors.services)
     skipped += [each for each in status.skipped if each.kind in ("topic", "partition")]
     outcome = Outcome(
         messages=[*map(_sentence, skipped), *known_losses(status.topics)],

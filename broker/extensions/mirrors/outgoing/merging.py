@@ -77,7 +77,7 @@ class MergingSession(OutgoingSession):
                 self._resume(topic, skip)
             except KafkaError as error:
                 self._has_left_out = True
-                skip("topic", name, str(error))
+                self._skip_topic(topic, error, skip)
 
     def _resume(self, topic: TopicImage, skip: Skip) -> None:
         """Add the topic's partitions that are not being sent yet."""
@@ -90,7 +90,9 @@ class MergingSession(OutgoingSession):
                 skip("partition", "{}-{}".format(*one), "it has no leader. It is copied later")
                 continue
             stretches = Stretches(key, self._site.stretches.get(key, {}))
-            stretches.resume(Log(self._own, one), each.leader_epoch)
+            stretches.resume(
+                Log(self._own, one), each.leader_epoch, self._progress.of((topic.topic_id, each.partition))
+            )
             self.partitions[one] = SentPartition(stretches, stretches.next_offset, stretches.leader_epoch)
             self._carry_over(one)
             if one in self._former:

@@ -45,7 +45,7 @@ from millstream.broker.extensions.mirrors.outgoing.groups import GroupRefresher,
 from millstream.broker.extensions.mirrors.outgoing.merging import MergingSession
 from millstream.broker.extensions.mirrors.outgoing.offsets import read_current_table
 from millstream.broker.extensions.mirrors.outgoing.rounds import Lasting, MustReconnect, SentPartition
-from millstream.broker.extensions.mirrors.outgoing.session import OutgoingSession
+from millstream.broker.extensions.mirrors.outgoing.session import LEFT_ALONE, OutgoingSession
 from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable
 from millstream.broker.extensions.mirrors.outgoing.topics import copy_topic_settings, sent_topics
 from millstream.broker.extensions.mirrors.own_client import own_client
@@ -93,6 +93,7 @@ class Outgoing:
         # The topics, partitions and settings that could not be copied at the last check of the topics, with reasons.
         self._skipped: list[Skipped] = []
         self._left_out: frozenset[TopicPartition] = frozenset()
+        self._blocked: frozenset[TopicPartition] = frozenset()
         self._groups = GroupRefresher(mirror.name, settings, services)
         self._site = SiteTable(mirror.name, services.cluster_id, services.node_id) if settings.mirror_merge else None
         self._backlog = Backlog(mirror, settings, services, change, self._complete_s)
@@ -125,20 +126,28 @@ class Outgoing:
 
     @property
     def is_stalled(self) -> bool:
-        """Whether the mirror cannot reach its target, or cannot begin to copy records that wait."""
-        partitions = self._backlog.partitions
-        return bool(self.problem) or any(one in partitions and partitions[one].lag for one in self._left_out)
+        """Whether the mirror cannot reach its target, or cannot yet begin to copy records that wait."""
+        return bool(self.problem) or any(map(self._has_lag, self._left_out - self._blocked))
 
     def findings(self) -> Iterator[Finding]:
         name = self._mirror.name
-        if failed := sorted(one for one in list(self._lasting.refusals) if self._has_failed(one)):
+        refused = filter(self._has_failed, list(self._lasting.refusals))
+        if failed := sorted({*refused, *filter(self._has_lag, self._blocked)}):
             yield Finding(
                 Kind.MIRROR_FAILED,
                 Severity.WARNING,
-                f"Mirror {name} has stopped sending some records to its target",
+                f"Mirror {name} cannot send some records to its target",
                 "This says why, and what to do:",
                 partitions=tuple(f"{topic}-{index}" for topic, index in failed),
                 count=len(failed),
+                command=f"millstream mirrors status {name}",
+            )
+        if self._site is not None and self._site.twin:
+            yield Finding(
+                Kind.MIRROR_NAME_USED_TWICE,
+                Severity.WARNING,
+                f"Another site also sends under the name of mirror {name}",
+                "The records of both arrive, but the centre cannot tell them apart. This says what to do:",
                 command=f"millstream mirrors status {name}",
             )
         yield from self._backlog.findings()
@@ -176,6 +185,9 @@ class Outgoing:
 
     def _complete_s(self, one: TopicPartition) -> float | None:
         return None if (sent := self._sent(one)) is None else sent.complete_s
+
+    def _has_lag(self, one: TopicPartition) -> bool:
+        return (waiting := self._backlog.partitions.get(one)) is not None and bool(waiting.lag)
 
     def _has_failed(self, one: TopicPartition) -> bool:
         """Whether a partition needs an operator."""
@@ -302,7 +314,7 @@ class Outgoing:
         assert self._session is not None
         # Each cluster has its own min.insync.replicas, so that difference needs no attention. `sync` still lists it.
         self._skipped = [each for each in skipped if not (each.name.startswith(f"{MIN_ISR} ") and EXCLUDED in each.why)]
-        self._left_out = self._session.left_out
+        self._left_out, self._blocked = self._session.left_out, frozenset(self._session.blocked)
         self._problem, self._refreshed_ms = "", self._services.clock.now_ms()
 
     def _failed(self, why: str) -> None:
@@ -316,14 +328,15 @@ class Outgoing:
 
 
 async def sync_now(
-    name: str, settings: MirrorSettings, services: Services
+    status: MirrorStatus, settings: MirrorSettings, services: Services
 ) -> tuple[list[Skipped], dict[TopicPartition, int]]:
     """Copy everything but records once more, from any node. Returns what was skipped, and the ends of the topics.
 
     Raises ClientError or KafkaError."""
     skipped: list[Skipped] = []
-    image = services.metadata.image
+    name, image = status.name, services.metadata.image
     partitions = [(topic.name, each.partition) for topic in sent_topics(settings, image) for each in topic.partitions]
+    left_alone = {each.name for each in status.skipped if each.why == LEFT_ALONE}
 
     def skip(kind: str, what: str, why: str) -> None:
         skipped.append(Skipped(kind, what, why))
@@ -336,7 +349,7 @@ async def sync_now(
             ends = list_offsets(own, partitions, LATEST)
             if not settings.mirror_merge:
                 send_schemas(name, settings, image, own, skip)
-                topics = sorted({one[0] for one in partitions})
+                topics = sorted({one[0] for one in partitions} - left_alone)
                 copy_topic_settings(settings, describe_topics_configs(own, topics), skip, target)
                 copy_all_but_topics(settings, topics, table, skip, own, target)
             return {one: found.offset for one, found in ends.items()}

@@ -34,7 +34,7 @@ from millstream.broker.extensions.mirrors.sync.remarks import Skip, skipped_by
 from millstream.broker.extensions.mirrors.sync.setting_rules import POLICY, Configs
 from millstream.broker.metadata import NO_LEADER, MetadataImage, TopicImage, is_internal
 from millstream.broker.metadata_log import uuid_text
-from millstream.protocol import KafkaError, TopicPartition
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
 # The settings of the topic with the offset table. Its batches have up to 64 KB, which the target's default might
@@ -48,6 +48,24 @@ LOOK_AGAIN_S = 5.0
 IDLE_S = 0.1
 # How often the records that linger are counted.
 LINGER_CHECK_S = 0.5
+# The errors with which a target refuses a topic until an operator acts.
+REFUSALS_OF_A_TOPIC = (
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+    ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
+    ErrorCode.POLICY_VIOLATION,
+    ErrorCode.INVALID_TOPIC_EXCEPTION,
+    ErrorCode.INVALID_CONFIG,
+)
+LEFT_ALONE = "others have written to it at the target, so its settings and its number of partitions stay as they are"
+# What to do about other records at the target: if the topic was mirrored in from there, and if it was not.
+LATE_ADVICE = (
+    "If they came after the promotion, `millstream mirrors copy-late` appends them here. When nobody needs them there, "
+    "delete the topic there"
+)
+MERGE_ADVICE = (
+    "To append to the records of other sites or of a former disk, delete this mirror, and create it with --merge. "
+    "Otherwise, exclude the topic"
+)
 
 
 class OutgoingSession:
@@ -68,6 +86,8 @@ class OutgoingSession:
         self.partitions: dict[TopicPartition, SentPartition] = {}
         # The partitions that should be copied, but whose copying could not start at the last check of the topics.
         self.left_out: frozenset[TopicPartition] = frozenset()
+        # Those of them that cannot start without an operator.
+        self.blocked: set[TopicPartition] = set()
         # `has_begun`: the first check of the topics has filled `partitions`. `has_copied`: records were written.
         self.has_begun = self.has_copied = False
         self._settings, self._own, self._target = settings, own, target
@@ -158,6 +178,7 @@ class OutgoingSession:
                 self._progress.resume((topics[name].topic_id, index), sent)
         wanted = frozenset((name, each.partition) for name, topic in topics.items() for each in topic.partitions)
         self.left_out = wanted.difference(self.partitions)
+        self.blocked &= self.left_out
 
     def _prepare_topics(self, topics: Mapping[str, TopicImage], skip: Skip) -> None:
         """Create or adapt the topics at the target, and begin to copy their new partitions."""
@@ -170,16 +191,23 @@ class OutgoingSession:
                 if there not in existing:
                     prepare_topic(self._target, there, len(topic.partitions), None, first_settings(configs, settings))
                     self._forget(name, uuid_text(topic.topic_id))
-                else:
+                elif existing[there] < len(topic.partitions) and self._begin(topic, configs, lambda *_: None):
                     prepare_topic(self._target, there, len(topic.partitions), existing[there], {})
-                prepared[name] = configs
-                self._begin(topic, configs, skip)
+                if self._begin(topic, configs, skip):
+                    prepared[name] = configs
+                else:
+                    skip("topic", name, LEFT_ALONE)
             except KafkaError as error:
-                skip("topic", name, str(error))
+                self._skip_topic(topic, error, skip)
         limits = copy_topic_settings(settings, prepared, skip, self._target)
         for (name, _), sent in self.partitions.items():
             # If the target hides its limit, keep the size that the rounds have found by halving.
             sent.batch_bytes_max = limits.get(name, sent.batch_bytes_max)
+
+    def _skip_topic(self, topic: TopicImage, error: KafkaError, skip: Skip) -> None:
+        skip("topic", topic.name, str(error))
+        if error.code in REFUSALS_OF_A_TOPIC:
+            self.blocked.update((topic.name, each.partition) for each in topic.partitions)
 
     def _forget(self, name: str, topic_id: str) -> None:
         """Clear the offset table's entries for a topic that the mirror has just created at the target.
@@ -193,8 +221,10 @@ class OutgoingSession:
                 self._lasting.refusals.pop((name, index), None)
         self._rounds.commit_entries(entries)
 
-    def _begin(self, topic: TopicImage, configs: Configs, skip: Skip) -> None:
-        """Add the topic's partitions that are not being copied yet, each at the offset where it starts or resumes."""
+    def _begin(self, topic: TopicImage, configs: Configs, skip: Skip) -> bool:
+        """Add the topic's partitions that are not being copied yet, each at the offset where it starts or resumes.
+
+        Returns False if the topic at the target may belong to others, so that the mirror must not change it."""
         name, topic_id, refusals = topic.name, uuid_text(topic.topic_id), self._lasting.refusals
         new = self._led([(name, each.partition) for each in topic.partitions], skip)
         for one in new:
@@ -212,6 +242,7 @@ class OutgoingSession:
             if end < offsets.target_end:
                 why = f"the target ends at offset {end}, and had records up to {offsets.target_end}"
                 skip("partition", "{}-{}".format(*one), f"{why}. To copy it again, delete the topic there")
+                self.blocked.add(one)
             else:
                 checksum = offsets.checksum if can_compare else -1
                 self.partitions[one] = SentPartition(offsets, offsets.next_offset, offsets.leader_epoch, checksum)
@@ -223,7 +254,14 @@ class OutgoingSession:
                 not can_compare or offset < log.start()
             )
 
-        for one, both_have in find_starts(self._own, self._target, missing, skip, self._at_target, was_removed).items():
+        def has_other_records(one: TopicPartition, end: int) -> None:
+            advice = LATE_ADVICE if self._mirrored_end_offset(topic, one[1]) >= 0 else MERGE_ADVICE
+            why = f"it has other records at the target, up to offset {end}. {advice}"
+            skip("partition", "{}-{}".format(*self._at_target(one)), why)
+            self.blocked.add(one)
+
+        starts = find_starts(self._own, self._target, missing, skip, self._at_target, was_removed, has_other_records)
+        for one, both_have in starts.items():
             key = (name, topic_id, one[1])
             offsets = self._table[key] = PartitionOffsets(key, {})
             self.partitions[one] = SentPartition(offsets, both_have or firsts[one].offset)
@@ -232,6 +270,7 @@ class OutgoingSession:
         for one in new:
             self._has_left_out |= one not in self.partitions
             self._carry_over(one)
+        return all(one in starts or self._mirrored_end_offset(topic, one[1]) >= 0 for one in missing)
 
     def _carry_over(self, one: TopicPartition) -> None:
         """Let the status of a partition continue from the previous session."""

@@ -36,6 +36,7 @@ from millstream.broker.client.offsets import epoch_end, list_offsets
 from millstream.broker.client.sites import SENDER_KEY, SITE_TOPIC, Sender, decode_sender, twins_sentence
 from millstream.broker.extensions.mirrors.outgoing.offsets import Entry
 from millstream.broker.extensions.mirrors.outgoing.records import OutgoingBatch
+from millstream.broker.metadata import SentProgress
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.records import Record
@@ -212,9 +213,13 @@ class Stretches:
     def topic_id(self) -> str:
         return self._key[1]
 
-    def resume(self, log: Log, current_epoch: int) -> None:
-        """Find the end of what was sent of `log`, or else its start. Raises ClientError or KafkaError."""
+    def resume(self, log: Log, current_epoch: int, own: SentProgress | None) -> None:
+        """Find the end of what was sent of `log`, or else its start. Raises ClientError or KafkaError.
+
+        `own` is the progress that this cluster knows of."""
         start, sent_end = log.start(), -1
+        # As far as this cluster knows, it has sent nothing from this offset on.
+        unsent_offset = math.inf if own is None else own.copied_end_offset if own.lost_records else own.offset
         by_epoch: dict[int, dict[str, Stretch]] = {}
         for name, stretch in sorted(self._known.items(), key=lambda each: -each[1].end):
             by_epoch.setdefault(stretch.epoch, {})[name] = stretch
@@ -224,14 +229,17 @@ class Stretches:
             found_epoch, end = log.client.retry(partial(epoch_end, log.client, log.partition, epoch))
             offsets, ranked = range(start, max(start, end) if found_epoch == epoch else start), []
             for name, each in stretches.items():
-                evidence = _evidence(each, log, offsets, has_ended=epoch < current_epoch)
+                # This log can be shorter than its own stretch only if it is a backup from within that stretch.
+                may_be_longer = epoch < current_epoch and (each.first < unsent_offset or each.first in offsets)
+                evidence = _evidence(each, log, offsets, may_be_longer=may_be_longer)
                 # Of stretches that nothing confirms, the shortest passes over the fewest records.
                 ranked.append((evidence, -each.end if evidence is Evidence.UNCONTRADICTED else each.end, name))
             evidence, _, name = max(ranked)
             if evidence is not Evidence.NONE and (end := min(stretches[name].end, offsets.stop)) > sent_end:
                 sent_end, self.leader_epoch, self.lost_records = end, epoch, stretches[name].lost
-                # One of several stretches could be that of a clone, which must not be extended.
-                self._open = name if evidence is Evidence.LAST_RECORD or len(stretches) == 1 else ""
+                # The stretch of a clone must not be extended.
+                is_own = len(stretches) == 1 and stretches[name].first < unsent_offset
+                self._open = name if evidence is Evidence.LAST_RECORD or is_own else ""
         self.next_offset = start if sent_end < 0 else sent_end
         self.copied_end_offset = max(0, sent_end)
 
@@ -265,12 +273,12 @@ class Stretches:
         ]
 
 
-def _evidence(stretch: Stretch, log: Log, offsets: range, *, has_ended: bool) -> Evidence:
+def _evidence(stretch: Stretch, log: Log, offsets: range, *, may_be_longer: bool) -> Evidence:
     """Compare a stretch with the local log, which has `offsets` in the stretch's epoch."""
     if stretch.end <= offsets.start:
         return Evidence.DELETED
     shared = range(max(stretch.first, offsets.start), min(stretch.end, offsets.stop))
-    if not shared or (stretch.end > offsets.stop and not has_ended):
+    if not shared or (stretch.end > offsets.stop and not may_be_longer):
         return Evidence.NONE
     if stretch.end - 1 in shared and (last := log.record_at(stretch.end - 1)):
         return Evidence.LAST_RECORD if _checksum(last) == stretch.last_crc else Evidence.NONE

@@ -48,11 +48,6 @@ FROM_THE_START = (
     "retention.bytes",
     "retention.ms",
 )
-MERGE_ADVICE = "If they are those of other sites or of a former disk, create the mirror again with --merge"
-OTHER_RECORDS_ADVICE = (
-    "If they came after a promotion, `millstream mirrors copy-late` appends them here. When nobody needs them there, "
-    "delete the topic there"
-)
 _SETTING_REFUSED = (ErrorCode.INVALID_CONFIG, ErrorCode.POLICY_VIOLATION, ErrorCode.INVALID_REQUEST)
 
 
@@ -196,11 +191,12 @@ def find_starts(
     skip: Skip,
     at_target: Callable[[TopicPartition], TopicPartition],
     was_removed: Callable[[Log, int], bool],
+    has_other_records: Callable[[TopicPartition, int], None],
 ) -> dict[TopicPartition, int]:
     """The offset at which to start copying each partition that this mirror has never copied.
 
     It is 0, unless the topic was once mirrored in from the target, so that both sides have the same first records.
-    Partitions with other records at the target are left out, and reported.
+    A partition with other records at the target is left out, and passed to `has_other_records` with its end there.
 
     `at_target` gives a partition's name at the target. `was_removed` says whether the record at an offset came from the
     target, and may have expired or been compacted here since."""
@@ -222,8 +218,7 @@ def find_starts(
             # transactions that were open at the promotion.
             found[one] = last.offset + 1
         else:
-            why = f"it has other records at the target, up to offset {end}. {MERGE_ADVICE}. {OTHER_RECORDS_ADVICE}"
-            skip("partition", str(theirs), why)
+            has_other_records(one, end)
     return found
 
 

@@ -6,6 +6,7 @@ import shutil
 from contextlib import ExitStack
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.mirrors import QUICK
 from support.mirrors.commands import alter
 from support.thread_node import NOW_MS, ThreadNode
@@ -41,6 +42,10 @@ class Site(ThreadNode):
 
     def partitions(self):
         return [each for topic in self.status().topics for each in topic.partitions]
+
+    def findings(self):
+        found = self._run(self.services.health.findings())
+        return [(each.kind, each.is_advisory) for each in found if each.kind.startswith(("mirror_", "outside_"))]
 
     def wait_until_sent(self):
         wait_until(lambda: not self.mirrors("sync", self.name))
@@ -155,6 +160,7 @@ def test_new_disk_and_new_topic_continue_and_are_not_taken_for_another_site(site
 
     wait_until(lambda: len(letters(centre)) >= 7)
     assert (letters(centre), site.status().warning, read_site(centre.client, "north").problem) == ("ABCDEFG", "", "")
+    assert not site.findings()
 
 
 @pytest.mark.exhaustive
@@ -219,6 +225,56 @@ def test_newer_records_are_sent_when_the_first_of_their_epoch_is_gone(site, cent
     assert letters(centre) == "ABCDEFyz"
 
 
+@pytest.mark.parametrize("sent", mostly_exhaustive(["ABCDEF", "A"]))
+def test_clone_that_has_lost_its_first_record_neither_skips_nor_repeats_others(start, site, centre, tmp_path, sent):
+    """Both have other records in one leader epoch, and neither checksums nor timestamps show that."""
+    site.create(TOPIC)
+    site.merge(centre)
+    wait_until(lambda: site.services.metadata.image.sent_offsets.get(site.name))
+    site.copy_disk(tmp_path / "clone" / "data")
+    site.send(sent)
+    site.stop()
+    centre.stop()
+    clone = start("clone")
+    clone.name = site.name
+    clone.write(TOPIC, "xyz")
+    clone.delete_before(TOPIC, 1)
+    clone.stop()
+    centre.start()
+
+    clone.start()
+    clone.wait_until_sent()
+    clone.stop()
+    site.start()
+    site.send("!")
+
+    assert letters(centre) == f"{sent}yz!"
+
+
+@pytest.mark.exhaustive
+def test_restored_backup_repeats_nothing_when_its_first_sent_record_has_expired(site, centre, tmp_path):
+    site.create(TOPIC, "AB")
+    site.merge(centre)
+    site.wait_until_sent()
+    wait_until(
+        lambda: any(
+            each.progress.offset for each in site.services.metadata.image.sent_offsets.get("north", {}).values()
+        )
+    )
+    site.delete_before(TOPIC, 1)
+    site.send("C")
+    create_backup(str(site.data), str(tmp_path / "backup"))
+    site.send("DE")
+
+    site.stop()
+    shutil.rmtree(site.data)
+    restore_backup(str(tmp_path / "backup"), str(site.data))
+    site.start()
+    site.send("x")
+
+    assert letters(centre) == "ABCDEx"
+
+
 def test_site_needs_only_the_acls_of_the_guide(start, site):
     settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
     centre = start("secured", settings | {"super.users": "User:ANONYMOUS"})
@@ -238,6 +294,9 @@ def test_site_needs_only_the_acls_of_the_guide(start, site):
     site.wait_until_sent()
     assert centre.end_offset(TOPIC) >= 2
 
+    site.create("forbidden", "C")
+    wait_until(lambda: site.findings() == [("mirror_failed", False)])
+
 
 def test_two_sites_with_one_name_are_noticed_and_lose_nothing(start, site, centre, capfd):
     twin = start("twin")
@@ -251,7 +310,38 @@ def test_two_sites_with_one_name_are_noticed_and_lose_nothing(start, site, centr
     assert letters(centre) == "AaBb"
     for each in (site, twin):
         wait_until(lambda each=each: "two sites have the same name" in each.status().warning)
+        wait_until(lambda each=each: each.findings() == [("mirror_name_used_twice", True)])
     wait_until(lambda: "two sites have the same name" in listed(centre, capfd))
+
+    assert not twin.mirrors("delete", "north")
+    twin.merge(centre, "south")
+    twin.wait_until_sent()
+    assert not twin.findings()
+
+
+def test_ordinary_mirror_leaves_the_topic_of_a_centre_alone_and_advises_a_merge(start, site, centre, capfd):
+    centre.create(TOPIC, configs={"max.message.bytes": "20000"})
+    site.create(TOPIC, "A")
+    site.merge(centre)
+    site.wait_until_sent()
+    other = start("other")
+    other.name = "south"
+    other.create(TOPIC, "b", partitions=2)
+    capfd.readouterr()
+
+    assert not other.mirrors("create", "south", "--to", centre.bootstrap)
+
+    assert "create the mirror with --merge" in capfd.readouterr().err
+    wait_until(lambda: other.findings() == [("mirror_failed", False)])
+    [why] = [each.why for each in other.status().skipped if each.name == f"{TOPIC}-0"]
+    assert other.mirrors("sync", "south")
+    limit = describe_topics_configs(centre.client, [TOPIC])[TOPIC]["max.message.bytes"].value
+    assert (limit, partition_counts(centre.client, [TOPIC])) == ("20000", {TOPIC: 1})
+    assert ("--merge" in why, "delete the topic" in why) == (True, False)
+    assert not other.mirrors("delete", "south")
+    other.merge(centre, "south")
+    other.wait_until_sent()
+    assert (letters(centre), other.findings()) == ("Ab", [])
 
 
 def test_sites_with_one_name_are_noticed_when_they_never_run_together(start, site, centre):
