@@ -8,7 +8,7 @@ The first of these gives the partition count of an export:
 
 1. its lines
 2. a topic of its name in this cluster, other than the target
-3. a partition that the target lacks, or its first keys, if they fit a usual partitioner only with another count
+3. a partition that the target lacks, or several keys that fit a usual partitioner only with another count
 
 Otherwise it counts as the same, so the copy of a topic whose producers choose partitions is exact.
 """
@@ -28,7 +28,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.new_records import NewRecords
 from millstream.broker.client.producer import Producer
 from millstream.broker.operations.old_records import TopicRetentionCheck
-from millstream.broker.operations.partitioners import Partitioner, Sample, TopicKeys, proof_of
+from millstream.broker.operations.partitioners import KEYS_MIN, Partitioner, Sample, TopicKeys, proof_of
 from millstream.protocol import KafkaError
 
 # How many keys of an export are examined.
@@ -102,7 +102,7 @@ class Placement:
         return self._moves_with
 
     def _keys_show_other_count(self) -> bool:
-        if any(each.fits(self._exported, self._count) for each in Partitioner):
+        if len(self._exported) < KEYS_MIN or any(each.fits(self._exported, self._count) for each in Partitioner):
             return False
         if proof := proof_of(self._exported, self._count):
             return proof.partition_count != self._count

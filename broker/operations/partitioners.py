@@ -189,7 +189,11 @@ class TopicKeys:
 
     @cached_property
     def _is_compacted(self) -> bool:
-        return _is_compacted(self._client, self._topic)
+        try:
+            found = describe_configs(self._client, ResourceType.TOPIC, self._topic, keys=["cleanup.policy"])
+        except (ClientError, KafkaError):
+            return True  # the user may not read the settings
+        return any("compact" in (each.value or "") for each in found)
 
     def _sample(self, *, is_newest: bool) -> Sample:
         client = self._client
@@ -209,11 +213,3 @@ class TopicKeys:
                 keys |= {(key, index) for key in records.keys if key}
             self._is_sampled_whole = is_whole and not progress.has_timed_out
         return keys
-
-
-def _is_compacted(client: Client, topic: str) -> bool:
-    try:
-        found = describe_configs(client, ResourceType.TOPIC, topic, keys=["cleanup.policy"])
-    except (ClientError, KafkaError):
-        return True  # the user may not read the settings
-    return any("compact" in (each.value or "") for each in found)

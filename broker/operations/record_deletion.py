@@ -16,13 +16,13 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, first_offsets, found_or_end, list_offsets
 from millstream.broker.client.records import delete_records
 from millstream.broker.operations.plan import Plan
-from millstream.broker.state_topics import STATE_OF
+from millstream.broker.operations.topics import state_in
+from millstream.broker.state_topics import POLICY
 from millstream.broker.text import count_text
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
 # The offset that means "delete all records", as in the files of kafka-delete-records.
 END = -1
-POLICY = "cleanup.policy"
 NAMED_MAX = 10
 
 
@@ -60,9 +60,7 @@ def plan_deletion(client: Client, offsets: Mapping[TopicPartition, int]) -> Dele
     topics = sorted({topic for topic, _ in cuts})
     partitions = _deletable_partitions(client, topics)
     is_everything = bool(cuts) and all(one in wanted and wanted[one].before == ends[one] for one in partitions)
-    states = [
-        f"This loses {STATE_OF[each]}, which the cluster stores in {each}." for each in topics if each in STATE_OF
-    ]
+    states = [f"This loses {state_in(each)}, which the cluster stores in {each}." for each in topics if state_in(each)]
     return Deletion(
         title=f"Delete messages of {_some(sorted({topic for topic, _ in offsets}))}",
         losses=["Nobody can restore deleted messages.", *states] if cuts else [],

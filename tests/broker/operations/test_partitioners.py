@@ -165,3 +165,10 @@ def test_export_with_chosen_partitions_moves_only_if_the_count_is_known_to_diffe
 
     assert [found[key] for key in KEYS] == (homes(JAVA, KEYS, count) if moves else [at % 3 for at in range(len(KEYS))])
     assert notes == moves
+
+
+@pytest.mark.parametrize(("keys", "moves"), [(KEYS[:1], False), (KEYS[:2], False), (KEYS[:4], True)])
+def test_one_or_two_keys_do_not_show_the_partition_count_of_an_export(keys, moves):
+    found, _ = imported(block(keys, partition_of=lambda key: 0), 50)
+
+    assert list(found.values()) == (homes(JAVA, keys, 50) if moves else [0] * len(keys))

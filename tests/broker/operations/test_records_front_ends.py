@@ -16,6 +16,7 @@ from millstream.broker.operations.imports import Import, Wish
 from millstream.broker.operations.partitioners import Partitioner
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.testing.cluster_client import ClusterClient
+from millstream.broker.tools.testing.host_process import ClusterError
 from millstream.protocol.records import Record
 
 KEYS = [b"customer-%d" % number for number in range(30)]
@@ -90,6 +91,22 @@ def test_key_follows_the_partitioner_of_the_topic(node, ends, topic, front_end, 
     WRITE_KEY[front_end](ends, topic, "new")
 
     assert ends.places(topic) == {(key, partitioner.partition_of(key, 6)) for key in [*KEYS, b"new"]}
+
+
+def test_key_of_a_large_compacted_topic_with_its_own_partitioner_needs_a_choice(node, ends, topic, capfd):
+    node.create(topic, partitions=3, configs=COMPACTED)
+    Import(node.client, topic, Wish(), partition=2).write(NewRecords.of(NewRecord(1, key, b"a") for key in KEYS * 2))
+
+    assert run(["produce", topic, "--key", "new", "--file", ends.file("a"), "-b", node.bootstrap]) == 1
+    assert "--partition NUMBER" in capfd.readouterr().err
+    for what, form in (("messages", {"key": "new"}), ("lines", {"lines": "new:a", "key_separator": ":"})):
+        assert "fit neither" in ends.console.refusal(f"/topics/{topic}/{what}", form)[1]
+    with pytest.raises(ClusterError, match="fit neither"):
+        ends.cluster.produce(topic, [("new", "a")])
+    for write in WRITE_KEY.values():
+        write(ends, topic, "customer-7")
+
+    assert ends.places(topic) == {(key, 2) for key in KEYS}
 
 
 @pytest.mark.parametrize(

@@ -102,16 +102,16 @@ def test_copied_topic_is_equal(
         assert sum(map(len, found.values())) == len(written)
 
     lines = tmp_path_factory.mktemp("lines") / "records"
-    write_lines(lines, found)
+    write_lines(lines, source, found)
     assert run(["produce", copy, "--format", "json", "-f", str(lines), "-b", broker.bootstrap]) == 0
 
     assert contents_of(broker, copy) == found
 
 
-def write_lines(path: Path, found: dict[int, list[Record]]) -> None:
+def write_lines(path: Path, topic: str, found: dict[int, list[Record]]) -> None:
     """What `millstream consume --json` prints. Its own output goes to the stdout of this process."""
     printer = formatter(Format.JSON, "")
-    lines = [printed(printer, record, "source", partition) for partition, kept in found.items() for record in kept]
+    lines = [printed(printer, record, topic, partition) for partition, kept in found.items() for record in kept]
     path.write_bytes(b"".join(lines))
 
 
