@@ -112,6 +112,7 @@ class PrivateApiKey(IntEnum):
     CHECK_LOG = 10007
     READ_REPLICA = 10008
     FETCH_RAFT_MESSAGES = 10009
+    APPLIED_SETUP = 10010
 
 
 FIRST_PRIVATE_KEY = min(PrivateApiKey)

@@ -11,7 +11,7 @@ from millstream.broker.handler_support.calls import answer
 from millstream.broker.network import Api
 from millstream.broker.request import RequestContext, Session
 from millstream.broker.security import CLUSTER_ACTION
-from millstream.protocol import ApiKey, decode, encode
+from millstream.protocol import decode, encode
 from millstream.protocol.errors import ErrorCode, ProtocolError
 from millstream.protocol.messages.internal import ForwardRequest, ForwardResponse
 
@@ -36,7 +36,7 @@ async def handle(
         request.principal,
         is_internal=not request.principal,
     )
-    forwarded = RequestContext(ApiKey(request.api_key), request.api_version, context.correlation_id, session)
+    forwarded = RequestContext(api.key, request.api_version, context.correlation_id, session)
     try:
         original: Any = decode(api.request, request.api_version, request.request_data)
     except ProtocolError:

@@ -54,6 +54,7 @@ class MetadataDelta:
         self._members = base.members
         self._scram_credentials = base.scram_credentials
         self._delegation_tokens = base.delegation_tokens
+        self._applied_setups = base.applied_setups
         self._configs: dict[tuple[int, str], dict[str, str]] = {}
         # The changed access control entries. None while they are those of the base image.
         self._acls: set[Acl] | None = None
@@ -91,6 +92,7 @@ class MetadataDelta:
             delegation_tokens=self._delegation_tokens,
             acls=base.acls if self._acls is None else frozenset(self._acls),
             client_quotas=self._complete_client_quotas(),
+            applied_setups=self._applied_setups,
             remote_logs=self._complete_remote_logs(),
             mirrors=self._mirrors.mirrors,
             mirror_topics=self._mirrors.topics,
@@ -269,6 +271,9 @@ class MetadataDelta:
         else:
             values[record.key] = record.value
 
+    def _applied_setup(self, record: kinds.SetupSaltRecord | kinds.AppliedEntriesRecord) -> None:
+        self._applied_setups = self._applied_setups.after(record)
+
     def _remote_log_of(self, topic_id: bytes, partition: int) -> RemoteLog:
         key = (topic_id, partition)
         return self.changed_remote_logs.get(key) or self.base.remote_logs.get(key, EMPTY_REMOTE_LOG)
@@ -308,6 +313,8 @@ _REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
     kinds.AclRecord: MetadataDelta._acl,
     kinds.RemoveAclRecord: MetadataDelta._remove_acl,
     kinds.ClientQuotaRecord: MetadataDelta._client_quota,
+    kinds.SetupSaltRecord: MetadataDelta._applied_setup,
+    kinds.AppliedEntriesRecord: MetadataDelta._applied_setup,
     kinds.RemoteSegmentRecord: MetadataDelta._remote_segment,
     kinds.RemoveRemoteSegmentsRecord: MetadataDelta._remove_remote_segments,
     kinds.RemoteLogRecord: MetadataDelta._remote_log,

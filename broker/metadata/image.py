@@ -13,6 +13,7 @@ from types import MappingProxyType
 
 import msgspec
 
+from millstream.broker.metadata.applied_setups import AppliedSetups
 from millstream.broker.metadata.mirrors import Mirror, MirrorTopic, SentPartitions
 from millstream.broker.metadata.records import RESOURCE_BROKER, RESOURCE_TOPIC
 from millstream.broker.metadata.remote_logs import RemoteLog
@@ -123,6 +124,7 @@ class MetadataImage:
     delegation_tokens: Mapping[str, DelegationToken] = field(default_factory=dict)
     acls: frozenset[Acl] = frozenset()
     client_quotas: Quotas = field(default_factory=dict)
+    applied_setups: AppliedSetups = field(default_factory=AppliedSetups)
     # What object storage has, by (topic id, partition). Deleted topics stay here until their objects are removed.
     remote_logs: Mapping[tuple[bytes, int], RemoteLog] = field(default_factory=dict)
     mirrors: Mapping[str, Mirror] = field(default_factory=dict)

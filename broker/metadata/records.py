@@ -315,6 +315,23 @@ class LeaderEpochRecord(_Record, frozen=True, tag="leader_epoch"):
     is_unclean: bool = False
 
 
+class SetupSaltRecord(_Record, frozen=True, tag="setup_salt"):
+    """The salt of the digests in `AppliedEntriesRecord`. It is set once. From level 36 on."""
+
+    salt: bytes
+
+
+class AppliedEntriesRecord(_Record, frozen=True, tag="applied_entries"):
+    """Changes the entries of a node's set-up file, or with None those that were applied last. From level 36 on."""
+
+    node_id: int | None
+    entries: dict[bytes, bytes]
+    removed: list[bytes] = []
+
+    def __repr__(self) -> str:
+        return f"AppliedEntriesRecord(node_id={self.node_id})"
+
+
 MetadataRecord = (
     ClusterIdRecord
     | FeatureLevelRecord
@@ -344,9 +361,11 @@ MetadataRecord = (
     | MirrorPartitionRecord
     | SentOffsetsRecord
     | LeaderEpochRecord
+    | SetupSaltRecord
+    | AppliedEntriesRecord
 )
 # The kinds of records that only FORMAT_VERSION has.
-_NEWEST_KINDS = frozenset({SentOffsetsRecord})
+_NEWEST_KINDS = frozenset({SentOffsetsRecord, SetupSaltRecord, AppliedEntriesRecord})
 
 
 class _Envelope(msgspec.Struct, frozen=True, array_like=True):

@@ -53,6 +53,7 @@ def image_records(image: MetadataImage) -> Iterator[MetadataRecord]:
     for entity, quotas in image.client_quotas.items():
         for key, quota in quotas.items():
             yield kinds.ClientQuotaRecord(entity, key, quota)
+    yield from image.applied_setups.records()
     for (topic_id, partition), log in image.remote_logs.items():
         yield from _remote_log_records(topic_id, partition, log)
     for mirror in image.mirrors.values():

@@ -15,6 +15,7 @@ MirrorChange (10006): a node asks the active controller to change a mirror, or r
 CheckLog (10007): `millstream partitions check` or another node asks a broker to check one segment for damage.
 ReadReplica (10008): a broker asks another replica for batches that are damaged on its own disk.
 FetchRaftMessages (10009): a broker without the controller role waits for a controller's Raft messages.
+AppliedSetup (10010): `millstream apply` or a node reports which entries of a set-up file it has applied.
 
 On each connection a node first requests the other node's versions (ApiVersions, on the controller listener). It then
 uses the newest version that both support. A version stays while the previous release sends it.
@@ -257,3 +258,25 @@ class ReadReplicaResponse(Response, api=PrivateApiKey.READ_REPLICA, versions=(0,
     records: Bytes = b""
     # The entries of the replica's index of aborted transactions that belong to the abort markers in `records`.
     aborted_transactions: Bytes = b""
+
+
+class SetupEntry(Struct):
+    # Such as ["user", "alice"]. `broker/extensions/setup/applied_setup.py` lists the keys.
+    key: Array[String] = field()
+    # Of the value, with the salt of the response.
+    digest: Bytes = b""
+    # False for an entry of a node's file that the node has left alone.
+    is_applied: Boolean = True
+
+
+class AppliedSetupRequest(Request, api=PrivateApiKey.APPLIED_SETUP, versions=(0, 0)):
+    # The node that has started with a file of exactly these entries, or -1.
+    node_id: Int32 = -1
+    entries: Array[SetupEntry] = field()
+
+
+class AppliedSetupResponse(Response, api=PrivateApiKey.APPLIED_SETUP, versions=(0, 0)):
+    error_code: Int16 = 0
+    error_message: NullableString = None
+    # Empty if the cluster's metadata.version is too low to store the entries.
+    salt: Bytes = b""

@@ -1,6 +1,6 @@
-"""What a node has applied of its set-up file, so that a start applies only the entries that have changed since.
+"""Notes which entries of a set-up file were applied, so that a start applies only new and changed ones.
 
-    <data>/applied-setup      JSON after a length and a checksum: a salt, and the key and value of each entry
+`millstream apply` and nodes report the digests of these entries to the cluster (`metadata/applied_setups.py`):
 
 | key | value |
 |---|---|
@@ -15,8 +15,13 @@
 | acl, its fields | empty |
 | quota, KEY, the entity | the value |
 
-A node may lack this record although its cluster has had the file: its disk is new, or its release wrote none. It cannot
-tell an operator's change from a change of the file then. So it only creates missing topics, schemas and seed data.
+Below metadata.version 36, the cluster stores none. Each node then keeps its own entries, and moves them into the
+cluster at its first start at that level:
+
+    <data>/applied-setup      JSON after a length and a checksum: a salt, and the key and value of each entry
+
+Until then, a node may lack them although its cluster has had the file: its disk is new, or its release wrote none. It
+cannot tell an operator's change from a change of the file. So it only creates missing topics, schemas and seed data.
 """
 
 from __future__ import annotations
@@ -24,12 +29,14 @@ from __future__ import annotations
 import hashlib
 import logging
 import secrets
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Set
 from dataclasses import replace
 from typing import TypeAlias
 
 import msgspec
 
+from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ClientError, check
 from millstream.broker.client.quotas import Entity
 from millstream.broker.client.users import ITERATIONS_DEFAULT
 from millstream.broker.config import BrokerConfig
@@ -42,9 +49,14 @@ from millstream.broker.metadata import (
     PublishedSettings,
     is_internal,
     settings_by_node,
+    stores_applied_setups,
 )
+from millstream.broker.metadata.applied_setups import DIGEST_BYTES, key_digest
 from millstream.broker.metadata.rebuilt import is_rebuilt
-from millstream.broker.security import Acl
+from millstream.broker.security import ITERATIONS_MAX, Acl
+from millstream.protocol import KafkaError
+from millstream.protocol.api_keys import PrivateApiKey
+from millstream.protocol.messages.internal import AppliedSetupRequest, AppliedSetupResponse, SetupEntry
 from millstream.wal import Filesystem, StorageError, read_checked, write_checked
 
 logger = logging.getLogger(__name__)
@@ -60,26 +72,45 @@ class _Stored(msgspec.Struct, frozen=True):
     entries: list[tuple[Key, str]]
 
 
+def note_applied(client: Client, setup: Setup) -> None:
+    """Report that all of `setup` is applied, if the cluster stores that. Raises ClientError or KafkaError."""
+    if PrivateApiKey.APPLIED_SETUP in client.retry(client.any).api_versions and (salt := _report(client, [])):
+        _report(client, [SetupEntry(key=list(key), digest=digest) for key, digest in _digests(setup, salt).items()])
+
+
 class AppliedSetup:
-    """Compares a set-up file with what this node has applied. The constructor and `store` wait for the disk.
+    """Compares a node's set-up file with what was applied. The constructor and `store` block.
 
     `former` is the metadata that the data directory had before this start, and `image` the present one."""
 
     def __init__(
-        self, setup: Setup, filesystem: Filesystem, config: BrokerConfig, *, former: MetadataImage, image: MetadataImage
+        self,
+        setup: Setup,
+        client: Client,
+        filesystem: Filesystem,
+        config: BrokerConfig,
+        *,
+        former: MetadataImage,
+        image: MetadataImage,
     ) -> None:
-        self._setup, self._filesystem, self._config, self._cluster_id = setup, filesystem, config, image.cluster_id
+        self._setup, self._filesystem, self._node_id, self._image = setup, filesystem, config.node_id, image
         self._path = f"{config.data_directory}/{FILE_NAME}"
-        stored = self._read(former)
-        self._salt = secrets.token_bytes(16) if stored is None else stored.salt
-        self._wanted = dict(_entries(setup, self._salt))
-        if stored is not None:
-            self._applied = dict(stored.entries)
-        else:
-            is_known = _may_have_had_file(config, former, image)
-            self._applied = {key: it for key, it in self._wanted.items() if is_known and not _only_creates(key, image)}
-            self._write(self._applied)  # so that the next start completes an interrupted one
-        self._changed = {key for key, value in self._wanted.items() if self._applied.get(key) != value}
+        cluster = image.applied_setups
+        self._digests = _digests(setup, cluster.salt) if cluster.salt else {}
+        known = {key for key, digest in self._digests.items() if cluster.has(self._node_id, key_digest(key), digest)}
+        self._wanted = set(self._digests)
+        if self._node_id not in cluster.of_nodes:
+            self._own = self._read(former)
+            self._own_salt = secrets.token_bytes(16) if self._own is None else self._own.salt
+            self._own_values = dict(_entries(setup, self._own_salt, ITERATIONS_DEFAULT))
+            self._wanted = set(self._own_values)
+            if self._own is not None:
+                known |= {key for key, value in self._own.entries if self._own_values.get(key) == value}
+            elif not cluster.of_nodes and _may_have_had_file(config, former, image):
+                known |= {key for key in self._wanted if not _only_creates(key, image)}
+        self._changed = self._wanted - known
+        if self._node_id not in cluster.of_nodes and self._own is None:
+            self._store(client, known)  # so that the next start completes an interrupted one
 
     def changes(self, image: MetadataImage) -> Setup:
         """The part of the set-up that has changed. A missing topic or mirror with a change is in it as a whole."""
@@ -111,11 +142,31 @@ class AppliedSetup:
         }
         return Setup(topics, groups, self._schema_changes(topics), users, acls, quotas, mirrors)
 
-    def store(self, *, without_records: Collection[str]) -> None:
+    def store(self, client: Client, *, without_records: Collection[str]) -> None:
         """Note that the changes are applied, except for the seed data of these topics."""
-        left = {("topic", name, "records") for name in without_records}
-        if (entries := {key: value for key, value in self._wanted.items() if key not in left}) != self._applied:
-            self._write(entries)
+        self._store(client, self._wanted - {("topic", name, "records") for name in without_records})
+
+    def _store(self, client: Client, keys: Set[Key]) -> None:
+        try:
+            if stores_applied_setups(self._image):
+                self._store_in_cluster(client, keys)
+            else:
+                self._write([(key, value) for key, value in self._own_values.items() if key in keys])
+        except (ClientError, KafkaError, StorageError) as error:
+            # A node with a full disk must start, so that an operator can delete records.
+            logger.warning("the next start applies the changes of the set-up file again: %s", error)
+
+    def _store_in_cluster(self, client: Client, keys: Set[Key]) -> None:
+        stored = self._image.applied_setups.of_nodes.get(self._node_id)
+        self._digests = self._digests or _digests(self._setup, _report(client, []))
+        digests = {key: digest for key, digest in self._digests.items() if key in keys}
+        if stored != {key_digest(key): digest for key, digest in digests.items()}:
+            entries = [
+                SetupEntry(key=list(key), digest=it, is_applied=key in self._changed) for key, it in digests.items()
+            ]
+            _report(client, entries, self._node_id)
+        if self._filesystem.exists(self._path):
+            self._filesystem.remove(self._path)
 
     def _topic_changes(self, topic: Topic) -> Topic:
         name = topic.name
@@ -152,18 +203,32 @@ class AppliedSetup:
             logger.warning("cannot read what was applied of the set-up file: %s", error)
             return None
         # A restored cluster can have another id, but it has the results of the set-up. A recovered one lacks them.
-        has_results = stored.cluster_id == self._cluster_id or (former.topics_by_name and not is_rebuilt(former))
+        has_results = stored.cluster_id == self._image.cluster_id or (former.topics_by_name and not is_rebuilt(former))
         return stored if has_results else None
 
-    def _write(self, entries: Mapping[Key, str]) -> None:
-        stored = _Stored(self._cluster_id, self._salt, list(entries.items()))
-        try:
+    def _write(self, entries: list[tuple[Key, str]]) -> None:
+        stored = _Stored(self._image.cluster_id, self._own_salt, entries)
+        if stored != self._own:
             write_checked(self._filesystem, self._path, msgspec.json.encode(stored))
-        except StorageError as error:  # a node with a full disk must start, so that an operator can delete records
-            logger.warning("the next start applies the changes of the set-up file again: %s", error)
 
 
-def _entries(setup: Setup, salt: bytes) -> Iterator[tuple[Key, str]]:
+def _report(client: Client, entries: list[SetupEntry], node_id: int = -1) -> bytes:
+    """Returns the cluster's salt, or nothing if the cluster stores no entries."""
+    response = client.send_to_any(AppliedSetupRequest(node_id=node_id, entries=entries), AppliedSetupResponse)
+    check(response.error_code, response.error_message, about="cannot note what was applied")
+    return bytes(response.salt)
+
+
+def _digests(setup: Setup, salt: bytes) -> dict[Key, bytes]:
+    """With the most iterations that SCRAM allows, no digest tests a password faster than the user's credential."""
+    entries = _entries(setup, salt, ITERATIONS_MAX)
+    return {key: hashlib.sha256(salt + value.encode()).digest()[:DIGEST_BYTES] for key, value in entries}
+
+
+def _entries(setup: Setup, salt: bytes, iterations: int) -> Iterator[tuple[Key, str]]:
+    def hashed(secret: str, owner: str) -> str:
+        return hashlib.pbkdf2_hmac("sha256", secret.encode(), salt + owner.encode(), iterations).hex()
+
     for name, topic in setup.topics.items():
         yield ("topic", name), ""
         for key, count in (("partitions", topic.partitions), ("replicas", topic.replicas)):
@@ -182,17 +247,13 @@ def _entries(setup: Setup, salt: bytes) -> Iterator[tuple[Key, str]]:
         if subject.compatibility is not None:
             yield ("schema", name, "compatibility"), subject.compatibility
     for name, user in setup.users.items():
-        yield ("user", name), " ".join([*sorted(user.mechanisms), _hashed(user.password, salt + name.encode())])
+        yield ("user", name), " ".join([*sorted(user.mechanisms), hashed(user.password, name)])
     for name, mirror in setup.mirrors.items():
         for key, text in mirror.texts.items():
-            yield ("mirror", name, "setting", key), _hashed(text, salt + name.encode()) if is_secret(key) else text
+            yield ("mirror", name, "setting", key), hashed(text, name) if is_secret(key) else text
     yield from ((_acl_key(acl), "") for acl in setup.acls)
     for entity, quota in setup.quotas.items():
         yield from ((_quota_key(entity, key), str(value)) for key, value in quota.values.items())
-
-
-def _hashed(secret: str, salt: bytes) -> str:
-    return hashlib.pbkdf2_hmac("sha256", secret.encode(), salt, ITERATIONS_DEFAULT).hex()
 
 
 def _digest_of_records(file: RecordsFile) -> str:

@@ -17,6 +17,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryClient
 from millstream.broker.client.users import is_password
 from millstream.broker.extensions.setup.access import PasswordCheck, plan_acls, plan_quotas, plan_users
+from millstream.broker.extensions.setup.applied_setup import note_applied
 from millstream.broker.extensions.setup.description import Setup
 from millstream.broker.extensions.setup.first_records import FirstRecords
 from millstream.broker.extensions.setup.mirrors import plan_mirrors
@@ -24,6 +25,7 @@ from millstream.broker.extensions.setup.plan import Change, Outcome, Plan, Step
 from millstream.broker.extensions.setup.subjects import Subjects
 from millstream.broker.extensions.setup.topics import plan_groups, plan_topics, wait_for_topics
 from millstream.broker.platform.real_time import monotonic_s
+from millstream.protocol import KafkaError
 
 # The pause before the cluster is compared with the set-up again, while a broker does not show a change yet.
 COMPARE_INTERVAL_S = 0.05
@@ -63,7 +65,12 @@ def apply_setup(
     Raises SetupError for a mistake in the set-up, and ClientError or KafkaError if the cluster fails."""
     with closing(Client(bootstrap)) as client:
         schemas, matches = _registry(setup, client, registry), partial(is_password, client)
-        return apply_with(setup, client, schemas, on_change=on_change, matches=matches, checks_mirrors=True)
+        outcome = apply_with(setup, client, schemas, on_change=on_change, matches=matches, checks_mirrors=True)
+        try:
+            note_applied(client, setup)
+        except (ClientError, KafkaError) as error:  # the file may have changed this client's own password
+            outcome.warnings.append(f"A broker that starts with this file may apply these changes again: {error}")
+        return outcome
 
 
 def apply_with(

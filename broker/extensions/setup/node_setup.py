@@ -1,7 +1,7 @@
 """Applies the set-up of a node at its start: the file of setup.file, and the topics of create.topics.
 
-The node reports that it is ready only after that. It applies the entries of the file that have changed since its last
-start (applied_setup.py), so an operator's changes stay. Every node of a cluster does so itself, and none waits for
+The node reports that it is ready only after that. It applies the entries of the file that are new to it and to the
+cluster (applied_setup.py), so an operator's changes stay. Every node of a cluster does so itself, and none waits for
 another one to be ready. A thread does the work, with the clients of own_client.py.
 
 | what happens | the node |
@@ -27,6 +27,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryRefused
 from millstream.broker.config import ConfigError
@@ -129,12 +130,13 @@ class NodeSetup:
             await self._apply_changes(lambda image: of_file)
         else:
             filesystem, former, image = services.logs.disk.filesystem, self._former, services.metadata.image
-            read = partial(AppliedSetup, of_file, filesystem, services.config, former=former, image=image)
-            applied = await self._in_thread(read)
+            applied = await self._with_client(
+                lambda client: AppliedSetup(of_file, client, filesystem, services.config, former=former, image=image)
+            )
             unchecked = await self._apply_changes(applied.changes)
-            await self._in_thread(partial(applied.store, without_records=unchecked))
+            await self._with_client(partial(applied.store, without_records=unchecked))
             if applied.changes(image) != of_file:
-                await self._in_thread(self._warn_of_differences)
+                await self._with_client(self._warn_of_differences)
         logger.info("the set-up is applied")
 
     async def _apply_changes(self, changes_for: Callable[[MetadataImage], Setup]) -> Collection[str]:
@@ -220,15 +222,18 @@ class NodeSetup:
 
     async def _attempt(self, setup: Setup) -> None:
         if setup != Setup():
-            await self._in_thread(partial(self._apply_blocking, setup))
+            await self._with_client(partial(self._apply_blocking, setup))
 
-    async def _in_thread(self, work: Callable[[], T]) -> T:
-        return await asyncio.wrap_future(self._thread.submit(work))
+    async def _with_client(self, work: Callable[[Client], T]) -> T:
+        def run() -> T:
+            with closing(OwnClient(self._connections, self._address, self._services)) as client:
+                return work(client)
 
-    def _apply_blocking(self, setup: Setup) -> None:
-        with closing(OwnClient(self._connections, self._address, self._services)) as client:
-            matches = partial(is_stored_password, self._services)
-            outcome = apply_with(setup, client, self._registry, on_change=self._log, matches=matches)
+        return await asyncio.wrap_future(self._thread.submit(run))
+
+    def _apply_blocking(self, setup: Setup, client: Client) -> None:
+        matches = partial(is_stored_password, self._services)
+        outcome = apply_with(setup, client, self._registry, on_change=self._log, matches=matches)
         for conflict in outcome.conflicts:
             logger.warning("the set-up differs from the cluster: %s", conflict)
         for warning in outcome.warnings:
@@ -236,13 +241,12 @@ class NodeSetup:
         for note in outcome.notes:
             logger.info("set-up: %s", note)
 
-    def _warn_of_differences(self) -> None:
+    def _warn_of_differences(self, client: Client) -> None:
         """Compare the entries that this start has left alone. Schemas and records would need leaders."""
         topics = {name: replace(topic, records=None) for name, topic in self._setup.of_file.topics.items()}
         setup = replace(self._setup.of_file, topics=topics, schemas={})
         try:
-            with closing(OwnClient(self._connections, self._address, self._services)) as client:
-                outcome = plan_with(setup, client, None, matches=partial(is_stored_password, self._services))
+            outcome = plan_with(setup, client, None, matches=partial(is_stored_password, self._services))
         except _FAILURES as error:
             logger.warning("the cluster cannot be compared with the set-up file: %s", _reason(error))
             return

@@ -372,6 +372,7 @@ BETWEEN_BROKERS = [
         for tag in (DEAD_LETTERS_TAG, WATCH_TAG)
     ],
     Api(PrivateApiKey.RAFT_MESSAGES, [AS_NODE], case="probe"),
+    Api(PrivateApiKey.APPLIED_SETUP, [AS_NODE], {"node_id": 9, "entries": []}, case="node"),
     Api(PrivateApiKey.CHECK_LOG, [AS_NODE], {"is_report": True}, case="report"),
     Api(PrivateApiKey.READ_REPLICA, [AS_NODE], {"offset": 0, "end_offset": 1}, returns="secret", listener=BROKERS),
     Api(

@@ -1,4 +1,4 @@
-"""Which entries of a set-up file a start applies."""
+"""Which entries of a set-up file a start applies, while the cluster's level is too low to store them."""
 
 import pytest
 
@@ -60,9 +60,9 @@ def start(path):
         path.write_text(text)
         now = now or image(settings={"retention.ms": "1000"})
         config = BrokerConfig.from_properties({"log.dirs": str(path.parent), "setup.file": str(path), "node.id": "1"})
-        applied = AppliedSetup(read_setup(path), OsFilesystem(), config, former=former or now, image=now)
+        applied = AppliedSetup(read_setup(path), None, OsFilesystem(), config, former=former or now, image=now)
         if is_completed:
-            applied.store(without_records=without_records)
+            applied.store(None, without_records=without_records)
         return applied.changes(now)
 
     return call

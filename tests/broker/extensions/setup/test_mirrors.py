@@ -14,6 +14,7 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.extensions.mirrors.commands import commands
 from millstream.broker.extensions.setup import SetupError, read_setup
 from millstream.broker.extensions.setup.node_checks import checked_setup
+from millstream.broker.metadata import encode_records
 from millstream.broker.tools.cli.app import run
 
 QUICK = "fetch.backoff.ms: 20, mirror.failed.retry.max.backoff.ms: 100, mirror.metadata.refresh.interval.ms: 100"
@@ -86,7 +87,8 @@ def test_restart_applies_only_changed_settings_and_stores_no_password(tmp_path, 
     monkeypatch.setenv("SECRET", "second-secret")
     with started_with(tmp_path, text) as site:
         assert (settings_of(site)["topics.include"], settings_of(site)["sasl.password"]) == ("b", "second-secret")
-    assert b"-secret" not in (site.data / "applied-setup").read_bytes() + (site.directory / "node.log").read_bytes()
+        noted = encode_records(site.services.metadata.image.applied_setups.records())
+    assert b"-secret" not in noted + (site.directory / "node.log").read_bytes()
 
 
 @pytest.mark.parametrize("key", ["to", "from"])
