@@ -79,7 +79,7 @@ def acls_for(
     ]
 
 
-def create_request(acls: Sequence[Acl]) -> CreateAclsRequest:
+def create_acls(client: Client, acls: Sequence[Acl]) -> None:
     creations = [
         AclCreation(
             resource_type=acl.resource,
@@ -92,11 +92,7 @@ def create_request(acls: Sequence[Acl]) -> CreateAclsRequest:
         )
         for acl in acls
     ]
-    return CreateAclsRequest(creations=creations)
-
-
-def create_acls(client: Client, acls: Sequence[Acl]) -> None:
-    response = client.send_to_any(create_request(acls), CreateAclsResponse)
+    response = client.send_to_any(CreateAclsRequest(creations=creations), CreateAclsResponse)
     check_all(
         [
             (result.error_code, result.error_message, f"cannot create an ACL for {acl.principal}")

@@ -7,11 +7,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from millstream.broker.client.client import Client, parse_addresses
-from millstream.broker.client.connection import open_socket
+from millstream.broker.client.connection import Connection, open_socket
 from millstream.broker.client.errors import LoginRefused, check
 from millstream.broker.security import SALT_BYTES, SCRAM_MECHANISMS, salt_password
 from millstream.broker.security.client import login_with
 from millstream.protocol import ErrorCode
+from millstream.protocol.api_keys import PrivateApiKey
+from millstream.protocol.messages.internal import DescribeLoginsRequest, DescribeLoginsResponse
 from millstream.protocol.messages.scram import (
     AlterUserScramCredentialsRequest,
     AlterUserScramCredentialsResponse,
@@ -45,6 +47,15 @@ def describe_users(client: Client, users: Sequence[str] | None = None) -> dict[s
         check(result.error_code, result.error_message, about=f"user {result.user}")
         found[result.user] = {_NAMES[info.mechanism]: info.iterations for info in result.credential_infos}
     return found
+
+
+def describe_logins(broker: Connection) -> DescribeLoginsResponse | None:
+    """Who else can log in to this broker. None if it lacks the request, as Apache Kafka does."""
+    if PrivateApiKey.DESCRIBE_LOGINS not in broker.api_versions:
+        return None
+    response = broker.send(DescribeLoginsRequest(), DescribeLoginsResponse)
+    check(response.error_code, response.error_message, about="logins")
+    return response
 
 
 def alter_user(client: Client, user: str, *, set: Sequence[Credential] = (), delete: Sequence[str] = ()) -> None:

@@ -23,6 +23,7 @@ from millstream.broker.security import (
     Resource,
 )
 from millstream.protocol import ApiKey
+from millstream.protocol.api_keys import PrivateApiKey
 
 # What a client needs for each resource that its request names, or that the response lists.
 _PERMISSIONS: Mapping[int, tuple[Permission, ...]] = {
@@ -37,6 +38,9 @@ _PERMISSIONS: Mapping[int, tuple[Permission, ...]] = {
     ApiKey.DESCRIBE_PRODUCERS: (READ_TOPIC,),
     ApiKey.INIT_PRODUCER_ID: (WRITE_TRANSACTIONAL_ID,),
     ApiKey.WRITE_TXN_MARKERS: (Permission(Resource.CLUSTER, Operation.CLUSTER_ACTION, or_on_cluster=Operation.ALTER),),
+    PrivateApiKey.DESCRIBE_LOGINS: (
+        Permission(Resource.CLUSTER, Operation.ALTER, or_on_cluster=Operation.CLUSTER_ACTION),
+    ),
     ApiKey.LIST_TRANSACTIONS: (DESCRIBE_TRANSACTIONAL_ID,),
     ApiKey.DESCRIBE_TRANSACTIONS: (DESCRIBE_TRANSACTIONAL_ID, DESCRIBE_TOPIC),
     ApiKey.LIST_GROUPS: (Permission(Resource.GROUP, Operation.DESCRIBE, or_on_cluster=Operation.DESCRIBE),),

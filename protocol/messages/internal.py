@@ -16,6 +16,7 @@ CheckLog (10007): `millstream partitions check` or another node asks a broker to
 ReadReplica (10008): a broker asks another replica for batches that are damaged on its own disk.
 FetchRaftMessages (10009): a broker without the controller role waits for a controller's Raft messages.
 AppliedSetup (10010): `millstream apply` or a node reports which entries of a set-up file it has applied.
+DescribeLogins (10011): a command or the console asks a broker who can log in.
 
 On each connection a node first requests the other node's versions (ApiVersions, on the controller listener). It then
 uses the newest version that both support. A version stays while the previous release sends it.
@@ -280,3 +281,24 @@ class AppliedSetupResponse(Response, api=PrivateApiKey.APPLIED_SETUP, versions=(
     error_message: NullableString = None
     # Empty if the cluster's metadata.version is too low to store the entries.
     salt: Bytes = b""
+
+
+class DescribeLoginsRequest(Request, api=PrivateApiKey.DESCRIBE_LOGINS, versions=(0, 0)):
+    pass
+
+
+class DescribeLoginsResponse(Response, api=PrivateApiKey.DESCRIBE_LOGINS, versions=(0, 0)):
+    error_code: Int16 = 0
+    error_message: NullableString = None
+    has_authorizer: Boolean = False
+    # allow.everyone.if.no.acl.found
+    allows_without_acl: Boolean = False
+    super_users: Array[String] = field()
+    # Those that a listener or the console accepts.
+    scram_mechanisms: Array[String] = field()
+    # The users of PLAIN, and ANONYMOUS if a listener needs no login.
+    users: Array[String] = field()
+    # The users who have a delegation token.
+    token_owners: Array[String] = field()
+    # Whether certificates, OAuth or Kerberos admit users whom the broker does not know.
+    has_any_name: Boolean = False

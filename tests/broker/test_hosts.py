@@ -19,7 +19,6 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.config.listener_security import security_of
 from millstream.broker.config.listeners import on_every_interface
 from millstream.broker.controller.client_quotas import read_entity
-from millstream.broker.extensions.acl_mistakes import host_mistake
 from millstream.broker.extensions.console.connect.connect_worker import Worker
 from millstream.broker.hosts import (
     comparable_host,
@@ -33,6 +32,7 @@ from millstream.broker.hosts import (
 from millstream.broker.network.http import is_expected_host
 from millstream.broker.network.http_client import exchange
 from millstream.broker.node.connection_overrides import ConnectionOverrides
+from millstream.broker.operations.acl_mistakes import host_mistake
 from millstream.broker.security.acls import is_at
 from millstream.broker.security.client import ClientSecurity
 from millstream.broker.security.oauth_client import TokenSource

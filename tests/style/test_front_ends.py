@@ -17,7 +17,7 @@ CHANGES = {
         set_start_offsets forget_topics""",
     "moves": "AlterPartitionReassignmentsRequest ElectLeadersRequest UnregisterBrokerRequest reassign elect_leaders",
     "access": """CreateAclsRequest DeleteAclsRequest AlterClientQuotasRequest AlterUserScramCredentialsRequest
-        create_request create_acls delete_acls alter_quotas alter_user""",
+        create_acls delete_acls alter_quotas alter_user""",
     "transactions": "InitProducerIdRequest WriteTxnMarkersRequest fence_producer write_abort_marker",
 }
 # The files that do not use an operation yet. Add none.
@@ -33,16 +33,6 @@ REMAINING = {
         "broker/tools/cli/partitions/moves.py",
         "broker/tools/cli/partitions/partitions.py",
         "broker/tools/cli/process_moves.py",
-    },
-    "access": {
-        "broker/extensions/console/access/access.py",
-        "broker/extensions/console/access/permissions.py",
-        "broker/extensions/setup/access.py",
-        "broker/extensions/setup/pruning.py",
-        "broker/extensions/setup/removing.py",
-        "broker/tools/cli/admin/acls.py",
-        "broker/tools/cli/admin/quotas.py",
-        "broker/tools/cli/admin/users.py",
     },
     "transactions": {
         "broker/extensions/setup/removing.py",

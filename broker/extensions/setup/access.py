@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
-from millstream.broker.client.acls import EVERYTHING, Row, create_acls, describe_acls, row_of
+from millstream.broker.client.acls import EVERYTHING, Row, describe_acls, row_of
 from millstream.broker.client.client import Client
-from millstream.broker.client.quotas import Entity, alter_quotas, comparable, describe_quotas
-from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, alter_user, describe_users
-from millstream.broker.extensions.setup.description import Place, Quota, User
+from millstream.broker.client.quotas import Entity, comparable, describe_quotas
+from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, describe_users
+from millstream.broker.extensions.setup.description import Place, Quota, Setup, SetupError, User
 from millstream.broker.extensions.setup.plan import Change, Plan, Step, refused_at
+from millstream.broker.operations.access import AccessChange, plan_access
+from millstream.broker.operations.administrators import LastAdministrator
 from millstream.broker.security import Acl, PatternType, word_of
+from millstream.protocol.messages.acls import DeleteAclsFilter
 
 ACLS_PER_REQUEST = 1000
 
@@ -26,14 +29,15 @@ def plan_quotas(plan: Plan, client: Client, quotas: Mapping[Entity, Quota]) -> N
         different = {key: value for key, value in quota.values.items() if values.get(key) != value}
         if not different:
             continue
+        wish = AccessChange(quotas={entity: different})
         with refused_at(quota.place):
-            alter_quotas(client, entity, different, validate_only=True)
+            wish.validate_quotas(client)
         details = [
             f"{key}={value:.16g}" + (f" (was {values[key]:.16g})" if key in values else "")
             for key, value in different.items()
         ]
         change = Change("alter" if values else "create", "quota", entity_name(entity), ", ".join(details))
-        plan.add(change, partial(alter_quotas, client, entity, different))
+        plan.add(change, partial(_make, client, wish))
 
 
 def plan_users(plan: Plan, client: Client, users: Mapping[str, User], matches: PasswordCheck) -> None:
@@ -58,7 +62,8 @@ def plan_users(plan: Plan, client: Client, users: Mapping[str, User], matches: P
                 Credential(each, iterations.get(each, ITERATIONS_DEFAULT), user.password) for each in mechanisms
             ]
             change = Change("alter" if iterations else "create", "user", name, f"password for {', '.join(mechanisms)}")
-            plan.steps.append(Step(change, partial(alter_user, client, name, set=credentials), bool(different)))
+            make = partial(_make, client, AccessChange(passwords={name: credentials}))
+            plan.steps.append(Step(change, make, bool(different)))
     if untested:
         plan.notes.append(
             f"The password of {', '.join(untested)} cannot be compared without a login with SCRAM, so `apply` sets it "
@@ -78,9 +83,27 @@ def plan_acls(plan: Plan, client: Client, acls: Mapping[Acl, Place]) -> None:
     missing = [acl for acl in acls if frozenset(row_of(acl).items()) not in present]
     for start in range(0, len(missing), ACLS_PER_REQUEST):
         first, *others = together = missing[start : start + ACLS_PER_REQUEST]
-        plan.add(acl_change("create", row_of(first)), partial(create_acls, client, together))
+        plan.add(acl_change("create", row_of(first)), partial(_make, client, AccessChange(created_acls=together)))
         for acl in others:
             plan.add(acl_change("create", row_of(acl)), lambda: True)
+
+
+def check_administrators(client: Client, setup: Setup, pruned: Sequence[DeleteAclsFilter] = ()) -> Sequence[str]:
+    """Returns warnings. Raises SetupError if nobody could change users and ACLs after the set-up."""
+    passwords = {
+        name: [Credential(each, ITERATIONS_DEFAULT, user.password) for each in user.mechanisms]
+        for name, user in setup.users.items()
+    }
+    change = AccessChange(passwords=passwords, created_acls=list(setup.acls), deleted_acls=pruned)
+    try:
+        return plan_access(client, change, checks_acls=False, checks_users=False).losses  # the reader checks names
+    except LastAdministrator as error:
+        [place, *_] = (*setup.acls.values(), *(user.place for user in setup.users.values()))
+        raise SetupError(Place(place.source), f"{error}, or allow a user `alter` on the cluster in the file") from None
+
+
+def _make(client: Client, change: AccessChange) -> None:
+    change.apply(client)
 
 
 def acl_change(action: str, acl: Row) -> Change:

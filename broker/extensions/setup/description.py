@@ -148,6 +148,8 @@ class Setup:
     acls: Mapping[Acl, Place] = field(default_factory=dict)
     quotas: Mapping[Entity, Quota] = field(default_factory=dict)
     mirrors: Mapping[str, Mirror] = field(default_factory=dict)
+    # The sections that the file has, also empty ones.
+    sections: frozenset[str] = field(default=frozenset(), compare=False)
 
     def with_replicas_max(self, limit: int | None) -> Setup:
         """This set-up with at most `limit` replicas of each topic. None is no limit."""
@@ -167,4 +169,5 @@ class Setup:
             {**self.acls, **other.acls},
             {**self.quotas, **other.quotas},
             {**self.mirrors, **other.mirrors},
+            self.sections | other.sections,
         )

@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 from difflib import get_close_matches
 
-from millstream.broker.extensions.acl_mistakes import host_mistake, name_mistake, principal_mistake
 from millstream.broker.extensions.setup.description import AS_WRITTEN, Setup, SetupError, Topic
 from millstream.broker.extensions.setup.yaml_tree import Node
+from millstream.broker.operations.acl_mistakes import host_mistake, name_mistake, principal_mistake
 from millstream.broker.security import Acl, AclEffect
 from millstream.broker.text import with_full_stop
 

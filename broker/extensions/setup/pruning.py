@@ -1,6 +1,7 @@
 """Finds and deletes the *extra* ACLs and quotas: those that the users of a set-up file have, and the file lacks.
 
 Only the users in the section `users` count. Another file may be responsible for a principal that an ACL merely names.
+A file without the section `acls` or `quotas` says nothing about those.
 The deletions follow the file's other changes. DENY entries go last, so that nobody has more access in between.
 """
 
@@ -11,17 +12,17 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from millstream.broker.client.acls import EVERYTHING, delete_acls, describe_entries, row_of
+from millstream.broker.client.acls import EVERYTHING, describe_entries, row_of
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.quotas import Entity, alter_quotas, describe_quotas
+from millstream.broker.client.quotas import Entity, describe_quotas
 from millstream.broker.extensions.setup.access import ACLS_PER_REQUEST, acl_change, entity_name
 from millstream.broker.extensions.setup.applying import COMPARE_INTERVAL_S
-from millstream.broker.extensions.setup.description import Setup, SetupError
+from millstream.broker.extensions.setup.description import Setup
 from millstream.broker.extensions.setup.plan import Change
+from millstream.broker.operations.access import AccessChange
 from millstream.broker.platform.real_time import monotonic_s
-from millstream.broker.security import AclEffect, Operation, Resource
-from millstream.broker.security.acls import ANY_PRINCIPAL
+from millstream.broker.security import AclEffect
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.acls import DeleteAclsFilter
 
@@ -40,44 +41,23 @@ class Extras:
 
 def find_extras(client: Client, setup: Setup) -> Extras:
     """Raises KafkaError if the client may not list ACLs or quotas."""
-    return Extras(_extra_quotas(client, setup), _extra_acls(client, setup)) if setup.users else Extras({}, {})
-
-
-def check_own_access(client: Client, setup: Setup, extras: Extras) -> None:
-    """Raises SetupError if the deletions would leave the client's own user unable to undo them."""
-    security = client.bootstrap.security
-    if security is None or (user := setup.users.get(security.user or "")) is None:
-        return
-    principal, altering = f"User:{user.name}", (Operation.ALTER, Operation.ALL)
-    wanted = (Resource.CLUSTER, AclEffect.ALLOW)
-    loses = any(
-        (each.resource_type_filter, each.permission_type) == wanted and each.operation in altering
-        for each in extras.acls.values()
-        if each.principal_filter == principal
+    claimed = setup.sections if setup.users else ()
+    return Extras(
+        _extra_quotas(client, setup) if "quotas" in claimed else {},
+        _extra_acls(client, setup) if "acls" in claimed else {},
     )
-    keeps = any(
-        (acl.resource, acl.effect) == wanted and acl.operation in altering
-        for acl in setup.acls
-        if acl.principal in (principal, ANY_PRINCIPAL)
-    )
-    if loses and not keeps:
-        raise SetupError(
-            user.place,
-            f"--prune would take ALTER on the cluster from {user.name}, who could then change no ACL again. Add that "
-            "permission to the file, or log in as another user",
-        )
 
 
 def prune(client: Client, setup: Setup, extras: Extras, on_change: Callable[[Change], None]) -> None:
     """Delete the `extras`, and wait until the cluster shows that. Raises ClientError or KafkaError."""
     for change, (entity, key) in extras.quotas.items():
-        alter_quotas(client, entity, {key: None})
+        AccessChange(quotas={entity: {key: None}}).apply(client)
         on_change(change)
     _wait_until_deleted(client, list(extras.quotas), partial(_extra_quotas, client, setup))
     changes = list(extras.acls)
     for start in range(0, len(changes), ACLS_PER_REQUEST):
         together = changes[start : start + ACLS_PER_REQUEST]
-        delete_acls(client, [extras.acls[change] for change in together])
+        AccessChange(deleted_acls=[extras.acls[change] for change in together]).apply(client)
         for change in together:
             on_change(change)
     _wait_until_deleted(client, changes, partial(_extra_acls, client, setup))

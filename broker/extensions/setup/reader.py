@@ -114,6 +114,7 @@ def read_setup(
         acls=_acls(acls),
         quotas=_quotas(quotas),
         mirrors={node.name: _mirror(node, environment) for node in _named(mirrors) if with_mirrors},
+        sections=frozenset(own),
     )
     return replace(setup, topics=with_checked_subjects(setup, schemas.entries()))
 

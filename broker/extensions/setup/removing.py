@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from millstream.broker.client.acls import delete_acls, only
+from millstream.broker.client.acls import only
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import Alterations, alter_configs
 from millstream.broker.client.errors import check
 from millstream.broker.client.mirrors import DeleteMirror, Outcome, send_command
-from millstream.broker.client.quotas import alter_quotas, comparable, describe_quotas
+from millstream.broker.client.quotas import comparable, describe_quotas
 from millstream.broker.client.topics import delete_topics
-from millstream.broker.client.users import alter_user, describe_users
+from millstream.broker.client.users import describe_users
 from millstream.broker.extensions.setup.description import Setup
 from millstream.broker.metadata import MetadataImage
+from millstream.broker.operations.access import AccessChange
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.transaction_states import ListTransactionsRequest, ListTransactionsResponse
@@ -24,15 +25,19 @@ _UNFINISHED = ("Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence")
 
 def remove_access(client: Client, image: MetadataImage, setup: Setup) -> None:
     """Remove the ACLs, users and quotas that `setup` does not have."""
-    if acls := image.acls - setup.acls.keys():
-        delete_acls(client, [only(acl) for acl in acls])
-    for name, mechanisms in describe_users(client).items():
-        if others := mechanisms.keys() - (setup.users[name].mechanisms if name in setup.users else ()):
-            alter_user(client, name, delete=sorted(others))
+    mechanisms = {
+        name: sorted(others)
+        for name, present in describe_users(client).items()
+        if (others := present.keys() - (setup.users[name].mechanisms if name in setup.users else ()))
+    }
     wanted = {comparable(entity): quota.values for entity, quota in setup.quotas.items()}
-    for entity, values in describe_quotas(client).items():
-        if others := values.keys() - wanted.get(comparable(entity), ()):
-            alter_quotas(client, entity, dict.fromkeys(others))
+    quotas = {
+        entity: dict.fromkeys(keys)
+        for entity, values in describe_quotas(client).items()
+        if (keys := values.keys() - wanted.get(comparable(entity), ()))
+    }
+    acls = [only(acl) for acl in image.acls - setup.acls.keys()]
+    AccessChange(deleted_mechanisms=mechanisms, deleted_acls=acls, quotas=quotas).apply(client)
 
 
 def remove_settings(client: Client, image: MetadataImage, setup: Setup) -> None:

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
-import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from http import HTTPStatus
 
-from millstream.broker.extensions.console.access.permission_loss import require_administrator
-from millstream.broker.extensions.console.access.permissions import AclView, all_acls, required
+from millstream.broker.client.quotas import ENTITY_TYPES
+from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, describe_users
+from millstream.broker.extensions.console.access.permissions import AclView, all_acls, plan_change, required
 from millstream.broker.extensions.console.confirmation import (
     Effect,
     Form,
@@ -19,33 +18,24 @@ from millstream.broker.extensions.console.confirmation import (
     is_from_page,
     require_name,
 )
-from millstream.broker.extensions.console.gateway.visitor import Visitor, check
+from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.rendering.layout import spaced
 from millstream.broker.network.http import HttpError
+from millstream.broker.operations.access import AccessChange
 from millstream.broker.security import (
     ALTER_CLUSTER,
-    ITERATIONS_MIN,
-    SALT_BYTES,
     SCRAM_MECHANISMS,
     QuotaKey,
-    salt_password,
 )
 from millstream.broker.text import count_text
 from millstream.protocol.messages.quotas import (
-    AlterClientQuotasRequest,
-    AlterClientQuotasRequestEntryData,
     DescribeClientQuotasRequest,
-    EntityData,
-    OpData,
 )
 from millstream.protocol.messages.scram import (
-    AlterUserScramCredentialsRequest,
     DescribeUserScramCredentialsRequest,
-    ScramCredentialDeletion,
-    ScramCredentialUpsertion,
 )
 
-ENTITY_TYPES = ("user", "client-id", "ip")
 # A number as the table of quotas prints it.
 _GROUPED = re.compile(r"[1-9][0-9]{0,2}(,[0-9]{3})+(\.[0-9]+)?")
 
@@ -117,49 +107,33 @@ async def _quotas(visitor: Visitor, view: AccessView, _: object) -> None:
 async def change_user(visitor: Visitor, form: Form) -> None:
     """Set the password of a user, who may be new."""
     name, password = required(form, "name"), required(form, "password")
+    visitor.require(ALTER_CLUSTER)
+    credentials = [Credential(mechanism, ITERATIONS_DEFAULT, password) for mechanism in SCRAM_MECHANISMS]
+    plan = await plan_change(visitor, form, AccessChange(passwords={name: credentials}))
     if is_from_page(form) and name in visitor.view.password_users():
         losses = [f"{name} exists. Clients with its present SCRAM password can no longer log in."]
         confirm(form, Effect(title=f"Replace the password of {name}", button="Replace", losses=losses))
-    credentials = []
-    for mechanism, number in SCRAM_MECHANISMS.items():
-        salt = secrets.token_bytes(SALT_BYTES)
-        salted = await asyncio.to_thread(salt_password, mechanism, password, salt, ITERATIONS_MIN)
-        credentials.append(
-            ScramCredentialUpsertion(
-                name=name, mechanism=number, iterations=ITERATIONS_MIN, salt=salt, salted_password=salted
-            )
-        )
-    response = await visitor.call(AlterUserScramCredentialsRequest(upsertions=credentials))
-    for result in response.results:
-        check(result)
+    await run_operation(visitor, plan.apply)
 
 
 async def delete_user(visitor: Visitor, form: Form) -> None:
     name = required(form, "name")
-    described = await visitor.call(DescribeUserScramCredentialsRequest(users=None))
-    deletions = [
-        ScramCredentialDeletion(name=name, mechanism=info.mechanism)
-        for user in described.results
-        if user.user == name
-        for info in user.credential_infos
-    ]
-    if not deletions:
+    if not (mechanisms := (await run_operation(visitor, describe_users)).get(name)):
         raise HttpError(HTTPStatus.NOT_FOUND, f"there is no user {name}")
     acls = visitor.view.whole(ALTER_CLUSTER).acls
-    await require_administrator(visitor, acls, name)
+    plan = await plan_change(visitor, form, AccessChange(deleted_mechanisms={name: list(mechanisms)}))
     if is_from_page(form):
         count = sum(acl.principal == f"User:{name}" for acl in acls)
         losses = [
             "You can no longer log in." if name == visitor.user else f"Clients can no longer log in as {name}.",
             f"Its quotas and its {count_text(count, 'permission')} stay, and apply to a new user with this name.",
+            *plan.losses,
         ]
         confirm(form, Effect(title=f"Delete the user {spaced(name)}", button="Delete", losses=losses, name=name))
     # A program may leave out the field `confirm`.
     if "confirm" in form:
         require_name(form, name)
-    response = await visitor.call(AlterUserScramCredentialsRequest(deletions=deletions))
-    for result in response.results:
-        check(result)
+    await run_operation(visitor, plan.apply)
 
 
 async def change_quota(visitor: Visitor, form: Form) -> None:
@@ -173,21 +147,20 @@ async def change_quota(visitor: Visitor, form: Form) -> None:
         reason = 'value must be a number. To remove the quota, choose "Remove", or leave out the field value'
         raise HttpError(HTTPStatus.BAD_REQUEST, reason) from None
     names = {**form, "ip": form.get("ip", "").strip()}
-    entity = [
-        EntityData(entity_type=kind, entity_name=None if names[kind].strip() == "*" else names[kind])
+    wanted = {
+        kind: None if names[kind].strip() == "*" else names[kind]
         for kind in ENTITY_TYPES
         if names.get(kind, "").strip()
-    ]
+    }
+    change = AccessChange(quotas={frozenset(wanted.items()): {key: value if "value" in form else None}})
+    plan = await plan_change(visitor, form, change)
     if is_from_page(form):
-        wanted = {each.entity_type: each.entity_name for each in entity}
         present = [
             each.value for each in (await access_view(visitor)).quotas if (each.entity, each.quota) == (wanted, key)
         ]
         if present == ([value] if "value" in form else []):
             raise Unchanged(f"{key} has this limit already")
-    operation = OpData(key=key, value=value, remove="value" not in form)
-    change = AlterClientQuotasRequestEntryData(entity=entity, ops=[operation])
-    check((await visitor.call(AlterClientQuotasRequest(entries=[change]))).entries[0])
+    await run_operation(visitor, plan.apply)
 
 
 QUOTAS = [key.value for key in QuotaKey]

@@ -5,15 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from http import HTTPStatus
 from ipaddress import ip_network
 
 from millstream.broker.extensions.console.access.permission_sentences import sentence_of, verb, where, who
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.metadata import name_some
-from millstream.broker.network.http import HttpError
 from millstream.broker.security import (
-    CLUSTER_NAME,
     CLUSTER_OPERATIONS,
     DESCRIBE_CLUSTER,
     GROUP_OPERATIONS,
@@ -75,24 +72,6 @@ def compare_acls(
             lost += _sentences("can no longer", acl, client, examined, before, after)
             gained += _sentences("can then", acl, client, examined, after, before)
     return AclChanges(list(dict.fromkeys(lost)), list(dict.fromkeys(gained)), is_partial)
-
-
-async def require_administrator(visitor: Visitor, acls: frozenset[Acl], deleted_user: str = "") -> None:
-    """Raises HttpError if, with `acls` and without `deleted_user`, nobody could manage users in the console."""
-    if visitor.user is None:
-        return
-    users, authorizer = visitor.view.password_users(deleted_user), visitor.view.new_authorizer()
-
-    def has_one() -> bool:
-        authorizer.update(frozenset(acl for acl in acls if acl.resource is Resource.CLUSTER))
-        return any(
-            authorizer.decide(f"User:{user}", visitor.host, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)[0]
-            for user in users
-        )
-
-    if not (await asyncio.to_thread(has_one) if visitor.view.has_authorizer else users):
-        reason = "nobody with a password could manage users and permissions afterwards. Add another administrator first"
-        raise HttpError(HTTPStatus.CONFLICT, reason)
 
 
 def _clients(acl: Acl, others: Iterable[Acl]) -> list[tuple[str, str]]:

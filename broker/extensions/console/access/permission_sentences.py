@@ -23,6 +23,8 @@ from collections.abc import Iterable
 from millstream.broker.security import CLUSTER_NAME, Acl, AclEffect, Operation, PatternType, Resource, word_of
 
 EVERYBODY = "everybody"
+# Words that hardly mean a user of that name. Such a user is written with its type, as in User:all.
+_NO_NAMES = frozenset((EVERYBODY, "everyone", "anybody", "anyone", "all", "nobody"))
 # The verbs of each operation. Sentences use the first. People may type the others, and the names of operations, too.
 _VERBS = {
     Operation.ALL: ("do everything with",),
@@ -78,7 +80,7 @@ def who(principal: str) -> str:
     if principal == "User:*":
         return EVERYBODY
     name = principal.removeprefix("User:")
-    return _quoted(principal if name == EVERYBODY or ":" in name or not name else name)
+    return _quoted(principal if name.lower() in _NO_NAMES or ":" in name or not name else name)
 
 
 def may(effect: AclEffect) -> str:
@@ -128,6 +130,8 @@ def acls_of(sentence: str) -> list[Acl]:
         raise ValueError(f"a permission is for one user or for {EVERYBODY}, not for {found['who']}")
     if found["who"] == EVERYBODY:
         principal = "User:*"
+    elif found["who"].lower() in _NO_NAMES:
+        raise ValueError(f'who is "{principal}"? Write {EVERYBODY} for all users, or User:{principal} for one user')
     elif ":" not in principal:
         principal = f"User:{principal}"
     host, is_prefix = _unquoted(found["host"] or _WILDCARD)

@@ -9,15 +9,17 @@ from enum import IntEnum
 from http import HTTPStatus
 from typing import TypeVar
 
-from millstream.broker.client.acls import EVERYTHING, create_request, describe_request, only
+from millstream.broker.client.acls import EVERYTHING, describe_request, only
+from millstream.broker.client.client import Client
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.extensions.acl_mistakes import acl_mistake
-from millstream.broker.extensions.console.access.permission_loss import acl_changes, require_administrator
+from millstream.broker.extensions.console.access.permission_loss import acl_changes
 from millstream.broker.extensions.console.access.permission_sentences import acls_of, sentence_of
 from millstream.broker.extensions.console.confirmation import Effect, Form, Unchanged, confirm, is_from_page
-from millstream.broker.extensions.console.gateway.visitor import Visitor, check
+from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.network.http import HttpError
+from millstream.broker.operations.access import AccessChange, AccessPlan, LikelyMistake, plan_access
 from millstream.broker.security import (
     ALTER_CLUSTER,
     DESCRIBE_CLUSTER,
@@ -30,7 +32,7 @@ from millstream.broker.security import (
     word_of,
 )
 from millstream.broker.text import with_full_stop
-from millstream.protocol.messages.acls import MATCH, AclDescription, DeleteAclsRequest, DescribeAclsResource
+from millstream.protocol.messages.acls import MATCH, AclDescription, DescribeAclsResource
 
 READ_OR_WRITE = (Operation.READ, Operation.WRITE, Operation.ALL)
 _PARTIAL = "There may be more changes: not all topics and users were examined"
@@ -149,38 +151,39 @@ async def change_permission(visitor: Visitor, form: Form) -> None:
 
 
 async def _change(visitor: Visitor, form: Form, created: Sequence[Acl], deleted: Acl | None = None) -> None:
-    for acl in () if form.get("as_written") == "true" else created:
-        if mistake := acl_mistake(acl) or _other_spelling(visitor, acl):
-            escape = "If you mean it, use `millstream acls create --as-written`, or send the field as_written=true"
-            raise HttpError(HTTPStatus.BAD_REQUEST, f"{with_full_stop(mistake)} {escape}")
     before = visitor.view.whole(ALTER_CLUSTER).acls
     after = before.union(created) - {deleted}
-    await require_administrator(visitor, after)
+    change = AccessChange(created_acls=created, deleted_acls=[] if deleted is None else [only(deleted)])
+    plan = await plan_change(visitor, form, change)
     if is_from_page(form) and visitor.view.has_authorizer:
         if deleted is not None:
             _require_existing(visitor, deleted, before)
         if after == before:
             raise Unchanged("this permission exists already")
-        confirm(form, await _effect(visitor, after, created, deleted))
-    for result in (await visitor.call(create_request(created))).results if created else ():
-        check(result)
-    if deleted is not None:
-        check((await visitor.call(DeleteAclsRequest(filters=[only(deleted)]))).filter_results[0])
+        confirm(form, await _effect(visitor, plan, after, deleted))
+    await run_operation(visitor, plan.apply)
 
 
-def _other_spelling(visitor: Visitor, acl: Acl) -> str | None:
-    """The mistake in an ACL for Alice if only alice exists. Other unknown users may have certificates or tokens."""
-    users, name = visitor.view.password_users(), acl.principal.removeprefix("User:")
-    meant = None if name in users else min((user for user in users if user.lower() == name.lower()), default=None)
-    return meant and f"there is no user {name}, and capitals count. Did you mean {meant}?"
+async def plan_change(visitor: Visitor, form: Form, change: AccessChange) -> AccessPlan:
+    checks_names = form.get("as_written") != "true"
+    # A visitor who may only set quotas cannot list the users.
+    checks_users = checks_names and visitor.may(ALTER_CLUSTER)
+
+    def plan(client: Client) -> AccessPlan:
+        try:
+            return plan_access(client, change, checks_acls=checks_names, checks_users=checks_users)
+        except LikelyMistake as error:
+            escape = "If you mean it, use the command line with --as-written, or send the field as_written=true"
+            raise LikelyMistake(f"{with_full_stop(str(error))} {escape}") from None
+
+    return await run_operation(visitor, plan)
 
 
-async def _effect(
-    visitor: Visitor, after: frozenset[Acl], created: Sequence[Acl], deleted: Acl | None
-) -> Effect | None:
+async def _effect(visitor: Visitor, plan: AccessPlan, after: frozenset[Acl], deleted: Acl | None) -> Effect | None:
     """None if the change only allows more."""
+    created = plan.change.created_acls
     changes = await acl_changes(visitor, after)
-    if deleted is None and not changes.lost and all(acl.effect is AclEffect.ALLOW for acl in created):
+    if not (deleted or changes.lost or plan.losses) and all(acl.effect is AclEffect.ALLOW for acl in created):
         return None
     steps = [
         *([f'delete "{sentence_of(deleted)}"'] if deleted else []),
@@ -189,7 +192,7 @@ async def _effect(
     return Effect(
         title=as_sentence(", and ".join(steps)).removesuffix("."),
         button="Change the permissions",
-        losses=[f"{each}." for each in (*changes.lost, *changes.gained)],
+        losses=[*(f"{each}." for each in (*changes.lost, *changes.gained)), *plan.losses],
         counts=[] if changes.lost or changes.is_partial else ["No user loses a present permission."],
         notes=[f"{_PARTIAL}."] if changes.is_partial else [],
     )

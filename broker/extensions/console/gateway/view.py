@@ -123,9 +123,9 @@ class ClusterView:
         published = settings_of(image, node_id)
         return image.broker_configs(node_id), image.default_broker_configs(), published.values if published else {}
 
-    def password_users(self, deleted: str = "") -> set[str]:
-        """The users who can log in to the console, after the SCRAM user `deleted` is gone."""
-        stored = {user for _, user in self.whole(ALTER_CLUSTER).scram_credentials} - {deleted}
+    def password_users(self) -> set[str]:
+        """The users who can log in to the console."""
+        stored = {user for _, user in self.whole(ALTER_CLUSTER).scram_credentials}
         return stored.union(*plain_users(self._services.config))
 
     def new_authorizer(self) -> Authorizer:

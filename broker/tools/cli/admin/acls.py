@@ -17,12 +17,10 @@ from millstream.broker.client.acls import (
     acls_for,
     describe_acls,
 )
-from millstream.broker.client.acls import create_acls as send_create
-from millstream.broker.client.acls import delete_acls as send_delete
 from millstream.broker.client.client import Client
-from millstream.broker.extensions.acl_mistakes import acl_mistake
-from millstream.broker.security import CLUSTER_NAME, Acl, AclEffect, Operation, PatternType, Resource, word_of
-from millstream.broker.text import with_full_stop
+from millstream.broker.operations.access import AccessChange
+from millstream.broker.security import CLUSTER_NAME, AclEffect, Operation, PatternType, Resource, word_of
+from millstream.broker.tools.cli.admin.access_changes import AS_WRITTEN, AsWritten, Lockout, change_access
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import Json, with_options
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
@@ -168,9 +166,8 @@ def create_acls(
     producer: AsProducer = False,
     consumer: AsConsumer = False,
     pattern: Patterns = Pattern.LITERAL,
-    as_written: Annotated[
-        bool, typer.Option("--as-written", help="Create the entries even if they seem to match nothing.")
-    ] = False,
+    as_written: AsWritten = False,
+    yes: Lockout = False,
     as_json: Json = False,
 ) -> None:
     """Create access control entries. Entries that deny win over those that allow.
@@ -200,9 +197,11 @@ def create_acls(
         if not (operation or producer or consumer):
             wanted = [Operation.ALL]
         acls += acls_for(subjects, [(resource, name)], wanted, PatternType(_PATTERNS[pattern]))
-    if not as_written:
-        _check(acls)
-    send_create(client, acls)
+    if not acls and not as_written:
+        raise typer.BadParameter(
+            f"--producer or --consumer needs no permission for this: name a --topic or --operation. {AS_WRITTEN}"
+        )
+    change_access(client, AccessChange(created_acls=acls), as_written=as_written, yes=yes)
     show_result({"created": len(acls)}, f"Created {counted(len(acls), 'ACL')}.", as_json=as_json)
 
 
@@ -223,17 +222,6 @@ def _needed(resource: Resource, *, producer: bool, consumer: bool) -> list[Opera
     return [operation for role in roles for operation in role.get(resource, ())]
 
 
-def _check(acls: Sequence[Acl]) -> None:
-    """Refuse entries that match nothing."""
-    escape = "If you mean it, add --as-written"
-    if not acls:
-        raise typer.BadParameter(
-            f"--producer or --consumer needs no permission for this: name a --topic or --operation. {escape}"
-        )
-    if mistake := next(filter(None, map(acl_mistake, acls)), None):
-        raise typer.BadParameter(f"{with_full_stop(mistake)} {escape}")
-
-
 @app.command("delete", cls=KafkaCommand)
 @with_options(_resources)
 def delete_acls(
@@ -251,6 +239,7 @@ def delete_acls(
         Pattern | None,
         typer.Option(case_sensitive=False, help=f"{_PATTERN_HELP} Default: literal, or any without a resource."),
     ] = None,
+    yes: Lockout = False,
     as_json: Json = False,
 ) -> None:
     """Delete the access control entries that match all options, and print them.
@@ -287,7 +276,7 @@ def delete_acls(
             raise typer.BadParameter("--producer or --consumer needs a --topic")
     else:
         filters = _filters(resources, whom, operation or (), pattern)
-    deleted = send_delete(client, filters)
+    deleted = change_access(client, AccessChange(deleted_acls=filters), yes=yes)
     show_rows(_unique(deleted), columns=COLUMNS, as_json=as_json, empty="No ACL matches. Nothing was deleted.")
 
 

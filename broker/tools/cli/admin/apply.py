@@ -9,7 +9,8 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.extensions.setup import Change, SetupError, apply_setup, plan_setup, read_setup
-from millstream.broker.extensions.setup.pruning import check_own_access, find_extras, prune
+from millstream.broker.extensions.setup.access import check_administrators
+from millstream.broker.extensions.setup.pruning import find_extras, prune
 from millstream.broker.extensions.setup.topics import accepting_loss
 from millstream.broker.operations.settings import warn_of_settings
 from millstream.broker.text import with_full_stop
@@ -61,8 +62,8 @@ def apply(
         reason = "schemas need the address of the registry: add --schema-registry URL, such as http://127.0.0.1:8081"
         raise SetupError(next(iter(setup.schemas.values())).place, reason)
     extras = find_extras(client, setup)
-    if prunes:
-        check_own_access(client, setup, extras)
+    for loss in check_administrators(client, setup, list(extras.acls.values()) if prunes else ()):
+        warn(loss)
     deletions, left = (extras.changes, []) if prunes else ([], extras.changes)
     made: list[Change] = []
 

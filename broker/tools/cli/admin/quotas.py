@@ -8,9 +8,11 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.quotas import ENTITY_TYPES, Entity, alter_quotas, comparable, describe_quotas
+from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable, describe_quotas
+from millstream.broker.operations.access import AccessChange
+from millstream.broker.tools.cli.admin.access_changes import AsWritten, change_access
 from millstream.broker.tools.cli.kafka_tools import configs_output
-from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool
+from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import Json, parse_settings, with_options
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say, show_result, show_rows
@@ -88,9 +90,7 @@ def set_quotas(
         ),
     ],
     entity: Entity,
-    as_written: Annotated[
-        bool, typer.Option("--as-written", help="Accept a user whose name begins with User:.")
-    ] = False,
+    as_written: AsWritten = False,
     as_json: Json = False,
 ) -> None:
     """Set quotas for a user, a client id or both, or for an IP address. They apply to each broker.
@@ -103,11 +103,7 @@ def set_quotas(
     """
     values = parse_settings(_items(quotas), option="QUOTA=VALUE")
     changes = {key: _number(value) for key, value in values.items()}
-    user = dict(entity).get("user") or ""
-    if user.startswith("User:") and not as_written and not current_tool():
-        reason = f"unlike in ACLs, names have no prefix here: use {user.removeprefix('User:')}, or add --as-written"
-        raise typer.BadParameter(reason, param_hint="--user")
-    _alter(client, entity, changes)
+    _alter(client, entity, changes, as_written=as_written)
     show_result({"set": len(changes)}, f"Set {counted(len(changes), 'quota')}.", as_json=as_json)
 
 
@@ -143,10 +139,10 @@ def _absent(client: Client, entity: Entity, keys: Sequence[str]) -> list[str]:
     return [key for key in keys if key not in found.get(comparable(entity), {})]
 
 
-def _alter(client: Client, entity: Entity, changes: Mapping[str, float | None]) -> None:
+def _alter(client: Client, entity: Entity, changes: Mapping[str, float | None], *, as_written: bool = False) -> None:
     if not entity:
         raise typer.BadParameter("name a user, a client id or an IP address, such as --user alice")
-    alter_quotas(client, entity, changes)
+    change_access(client, AccessChange(quotas={entity: changes}), as_written=as_written)
     if imitated_tool():
         configs_output.show_altered_quotas(entity)
 

@@ -14,9 +14,10 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, describe_users
-from millstream.broker.client.users import alter_user as send_alter
+from millstream.broker.operations.access import AccessChange
 from millstream.broker.security import ITERATIONS_MAX, ITERATIONS_MIN
 from millstream.broker.text_files import TextFileError, decode_text
+from millstream.broker.tools.cli.admin.access_changes import AsWritten, Lockout, change_access
 from millstream.broker.tools.cli.kafka_tools import configs_output
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import Json
@@ -88,6 +89,7 @@ def set_password(
             "--data", "-d", metavar="DIRECTORY", help="Data directory of a node that is new, or recovered and stopped."
         ),
     ] = None,
+    as_written: AsWritten = False,
 ) -> None:
     """Add a user, or change the password.
 
@@ -108,7 +110,7 @@ def set_password(
     if data is not None:
         _write_first_users(data, user, password, mechanisms, iterations)
         return
-    _alter(client, user, set=[(each, iterations, password) for each in mechanisms])
+    _alter(client, user, set=[(each, iterations, password) for each in mechanisms], as_written=as_written)
     say(f"User {user} can log in with {' and '.join(mechanisms)}.")
     if password != password.strip():
         say("The password begins or ends with a space.")
@@ -119,7 +121,7 @@ def set_password(
 
 
 @app.command("delete", cls=KafkaCommand)
-def delete_user(client: Client, user: User, mechanism: Mechanisms = None) -> None:
+def delete_user(client: Client, user: User, mechanism: Mechanisms = None, yes: Lockout = False) -> None:
     """Delete the password of a user. Millstream closes its connections; Kafka does not.
 
     \b
@@ -128,7 +130,7 @@ def delete_user(client: Client, user: User, mechanism: Mechanisms = None) -> Non
     """
     if not mechanism:
         mechanism = [Mechanism(name) for name in describe_users(client, [user])[user]]
-    _alter(client, user, delete=mechanism)
+    _alter(client, user, delete=mechanism, yes=yes)
     say(f"User {user} can no longer log in with {' and '.join(mechanism)}.")
 
 
@@ -139,6 +141,7 @@ def alter_user(
     add: Annotated[list[str] | None, typer.Option("--add-config", metavar="MECHANISM=[password=...]")] = None,
     delete: Annotated[list[str] | None, typer.Option("--delete-config", metavar="MECHANISM,...")] = None,
     entity_type: EntityType = "users",
+    yes: Lockout = False,
 ) -> None:
     """Change the password with the words of kafka-configs. `set` does not show it on the command line.
 
@@ -160,7 +163,7 @@ def alter_user(
         raise typer.BadParameter(f"{min(unknown)!r} is not one of {', '.join(Mechanism)}", param_hint="--delete-config")
     if not changes and not deleted:
         raise typer.BadParameter("no change given: use --add-config or --delete-config")
-    _alter(client, user, set=changes, delete=[Mechanism(name) for name in deleted])
+    _alter(client, user, set=changes, delete=[Mechanism(name) for name in deleted], as_written=True, yes=yes)
     if imitated_tool():
         configs_output.show_altered("user", user)
     else:
@@ -173,10 +176,13 @@ def _alter(
     *,
     set: Sequence[tuple[Mechanism, int, str]] = (),
     delete: Sequence[Mechanism] = (),
+    as_written: bool = False,
+    yes: bool = False,
 ) -> None:
     if not all(ITERATIONS_MIN <= iterations <= ITERATIONS_MAX for _, iterations, _ in set):
         raise typer.BadParameter(f"the iterations must be from {ITERATIONS_MIN} to {ITERATIONS_MAX}")
-    send_alter(client, user, set=[Credential(*each) for each in set], delete=delete)
+    change = AccessChange(passwords={user: [Credential(*each) for each in set]}, deleted_mechanisms={user: delete})
+    change_access(client, change, as_written=as_written or not set, yes=yes)
 
 
 def _read_password(user: str) -> str:

@@ -59,7 +59,7 @@ _GROUP = Translation(options={"--group": ()})
 _PLAN = Translation(options={"--reassignment-json-file": ()})
 _BROKERS = {"--broker-list": ("--bootstrap-server",)}
 _ACLS = Translation(
-    flags={"--force": ()},  # `acls delete` never asks for a confirmation
+    flags={"--force": ()},  # nothing is asked under this tool's name
     ignored_flags={"--idempotent": "since Kafka 2.8, idempotent producers need no permission of their own"},
     options={
         "--allow-principal": ("--allow",),

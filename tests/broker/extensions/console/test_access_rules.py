@@ -1,4 +1,4 @@
-"""Changes of users and permissions show who is locked out, and always leave an administrator."""
+"""Changes of users and permissions show who is locked out."""
 
 import pytest
 from support.processes.console_client import CHANGED, ConsoleClient, text_of
@@ -14,7 +14,6 @@ SETTINGS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:admin;User:ANONYMOUS",
 }
-ALTER_CLUSTER = {"permission": "allow", "operation": "alter", "resource": "cluster", "pattern": "literal"}
 
 
 @pytest.fixture
@@ -27,21 +26,11 @@ def login(tmp_path):
         yield lambda user, password=PASSWORD: ConsoleClient(url, (user, password))
 
 
-def test_last_administrator_cannot_lock_itself_out(login):
-    admin, alice = login("admin"), login("alice")
-    assert admin.refusal("/access/users/delete", {"name": "admin"})[0] == 409
-
-    admin.change("/access/permissions", sentence="alice may change the cluster")
-    shown = admin.submit("/access/users/delete", name="admin")
+def test_user_who_deletes_itself_is_told_so(login):
+    shown = login("admin").submit("/access/users/delete", name="admin")
 
     assert "You can no longer log in" in shown.text
     assert shown.confirm(confirm="admin") == CHANGED
-    for path, form in [
-        ("users/delete", {"name": "alice"}),
-        ("acls/delete", {**ALTER_CLUSTER, "principal": "User:alice", "name": "kafka-cluster"}),
-        ("permissions", {"sentence": "everybody may not change the cluster"}),
-    ]:
-        assert "another administrator" in alice.refusal(f"/access/{path}", form)[1]
 
 
 def test_change_that_takes_access_away_needs_a_confirmation(login):

@@ -270,7 +270,7 @@ def test_spaces_are_part_of_a_password(url: str, password: str) -> None:
 def test_names_that_differ_by_a_space_are_different_users_and_groups(url: str) -> None:
     admin = ConsoleClient(url, ADMIN)
     for name in ("twin", "twin "):
-        admin.change("/access/users", name=name, password="password")
+        admin.change("/access/users", name=name, password="password", as_written="true")
     acl = {"principal": "User:twin ", "host": " * ", "permission": "allow", "operation": "read", "pattern": "literal"}
     admin.change("/access/acls", **acl, resource="group", name=" twins ")
     admin.change("/access/acls", **acl, resource="topic", name=" twins ")

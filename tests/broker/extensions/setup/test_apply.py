@@ -325,7 +325,7 @@ extra acl User:carol: deny all on topic mail
     assert apply(secured, more, *admin, "--dry-run", code=3).err.endswith("would make 5 changes.\n")
 
 
-def test_user_can_prune_its_own_access_but_not_the_right_to_undo_that(apply, secured):
+def test_user_can_prune_its_own_access_while_a_super_user_remains(apply, secured):
     def file(*operations):
         acl = f"{{allow: 'User:erin', operations: [{', '.join(operations)}], cluster: true}}"
         return f"users: {{erin: {{password: e}}}}\nacls: [{acl}]\n"
@@ -333,9 +333,8 @@ def test_user_can_prune_its_own_access_but_not_the_right_to_undo_that(apply, sec
     apply(secured, file("all"), *login("admin", "a"))
     erin = (*login("erin", "e"), "--prune")
 
-    refused = apply(secured, file("describe"), *erin, code=2)
-    assert (refused.out, "would take ALTER on the cluster from erin" in refused.err) == ("", True)
     assert apply(secured, file("alter"), *erin).out.endswith(
         "delete acl User:erin: allow all on cluster kafka-cluster\n"
     )
-    assert "cannot list the quotas" in apply(secured, file("alter"), *erin, code=1).err
+    assert "cannot list the quotas" in apply(secured, file("alter") + "quotas:", *erin, code=1).err
+    assert "delete acl User:erin: allow alter" in apply(secured, file("describe"), *erin).out

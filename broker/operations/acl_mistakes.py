@@ -10,8 +10,8 @@ import re
 from ipaddress import ip_address
 
 from millstream.broker.hosts import parse_host
-from millstream.broker.metadata import topic_name_problem
 from millstream.broker.security import Acl, AclEffect, PatternType, Resource, host_problem
+from millstream.broker.topic_names import topic_name_problem
 
 _ALL = "*"
 
