@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from millstream.broker.client.acls import Row, create_acls, delete_acls
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import InvalidArgument
+from millstream.broker.client.errors import InvalidArgument, LoginRefused
 from millstream.broker.client.quotas import Entity, alter_quotas
 from millstream.broker.client.users import Credential, alter_user, describe_logins, describe_users
 from millstream.broker.operations.acl_mistakes import acl_mistake
@@ -41,7 +41,12 @@ class AccessChange:
         for entity, values in self.quotas.items():
             alter_quotas(client, entity, values)
         for user in {**self.passwords, **self.deleted_mechanisms}:
-            alter_user(client, user, set=self.passwords.get(user, ()), delete=self.deleted_mechanisms.get(user, ()))
+            deleted = self.deleted_mechanisms.get(user, ())
+            try:
+                alter_user(client, user, set=self.passwords.get(user, ()), delete=deleted)
+            except LoginRefused:  # the broker closes the connections of a deleted user before it can respond
+                if not (deleted and user == client.user):
+                    raise
         if self.created_acls:
             create_acls(client, self.created_acls)
         return delete_acls(client, list(self.deleted_acls)) if self.deleted_acls else []
@@ -84,11 +89,8 @@ def _user_mistake(client: Client, change: AccessChange) -> str | None:
     for name in change.passwords:
         if name != name.strip() and name not in describe_users(client):
             return f"the name {name!r} begins or ends with a space"
-    limited = [
-        name
-        for entity, values in change.quotas.items()
-        if (name := dict(entity).get("user")) and set(values.values()) != {None}
-    ]
+    set_for = [dict(entity) for entity, values in change.quotas.items() if set(values.values()) != {None}]
+    limited = [user for each in set_for if (user := each.get("user"))]
     for name in limited:
         if name.startswith("User:"):
             return f"unlike in ACLs, names have no prefix here: use {name.removeprefix('User:')}"
@@ -102,7 +104,7 @@ def _other_spelling(client: Client, names: Sequence[str]) -> str | None:
         if not names or (logins := client.retry(lambda: describe_logins(client.any()))) is None or logins.has_any_name:
             return None
         users = {*describe_users(client), *logins.users, *logins.token_owners}
-    except KafkaError:  # whoever may only set quotas cannot list the users
+    except KafkaError:  # a user who may only set quotas cannot list the users
         return None
     spellings = {user.strip().lower(): user for user in sorted(users)}
     for name in names:

@@ -132,13 +132,17 @@ FORMS = {
         api=ApiKey.ALTER_PARTITION_REASSIGNMENTS,
     ),
     "moves/limit": FormRules(ALTER_CLUSTER, ("throttle",)),
-    "access/users": FormRules(ALTER_CLUSTER, ("name", "password"), api=ApiKey.ALTER_USER_SCRAM_CREDENTIALS),
+    "access/users": FormRules(
+        ALTER_CLUSTER, ("name", "password", "as_written"), api=ApiKey.ALTER_USER_SCRAM_CREDENTIALS
+    ),
     "access/users/delete": FormRules(ALTER_CLUSTER, ("name", "confirm"), api=ApiKey.ALTER_USER_SCRAM_CREDENTIALS),
     "access/acls": FormRules(ALTER_CLUSTER, (*_ACL, "as_written"), api=ApiKey.CREATE_ACLS),
     "access/acls/delete": FormRules(ALTER_CLUSTER, _ACL, api=ApiKey.DELETE_ACLS),
     "access/permissions": FormRules(ALTER_CLUSTER, ("sentence", *_ACL, "as_written"), api=ApiKey.CREATE_ACLS),
     "access/quotas": FormRules(
-        ALTER_CLUSTER_SETTINGS, ("user", "client-id", "ip", "quota", "value"), api=ApiKey.ALTER_CLIENT_QUOTAS
+        ALTER_CLUSTER_SETTINGS,
+        ("user", "client-id", "ip", "quota", "value", "as_written"),
+        api=ApiKey.ALTER_CLIENT_QUOTAS,
     ),
 }
 PAGES: Mapping[str, Sequence[str]] = {

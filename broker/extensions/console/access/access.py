@@ -107,7 +107,6 @@ async def _quotas(visitor: Visitor, view: AccessView, _: object) -> None:
 async def change_user(visitor: Visitor, form: Form) -> None:
     """Set the password of a user, who may be new."""
     name, password = required(form, "name"), required(form, "password")
-    visitor.require(ALTER_CLUSTER)
     credentials = [Credential(mechanism, ITERATIONS_DEFAULT, password) for mechanism in SCRAM_MECHANISMS]
     plan = await plan_change(visitor, form, AccessChange(passwords={name: credentials}))
     if is_from_page(form) and name in visitor.view.password_users():

@@ -26,7 +26,7 @@ def login(tmp_path):
         yield lambda user, password=PASSWORD: ConsoleClient(url, (user, password))
 
 
-def test_user_who_deletes_itself_is_told_so(login):
+def test_user_who_deletes_itself_sees_a_warning(login):
     shown = login("admin").submit("/access/users/delete", name="admin")
 
     assert "You can no longer log in" in shown.text
