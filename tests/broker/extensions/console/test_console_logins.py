@@ -297,3 +297,18 @@ def test_entry_that_seems_to_match_nothing_is_created_only_when_it_is_meant_as_w
 
     assert "jobs-*" in [each["name"] for each in admin.view("/access")["acls"]]
     admin.change("/access/acls/delete", **acl)
+
+
+def test_site_whose_topic_the_visitor_may_not_read_does_not_hide_the_mirrors_page(url: str) -> None:
+    admin, carol = ConsoleClient(url, ADMIN), ConsoleClient(url, ("carol", "password"))
+    for site in ("north", "south"):
+        admin.change("/topics", name=f"mirror-site.{site}.internal")
+    admin.change("/topics/mirror-site.north.internal/messages", value="{}")
+    admin.change("/access/users", name="carol", password="password")
+    acl = {"principal": "User:carol", "host": "*", "permission": "allow", "pattern": "literal", "operation": "describe"}
+    admin.change("/access/acls", **acl, resource="cluster", name="kafka-cluster")
+    admin.change("/access/acls", **acl, resource="topic", name="mirror-site.north.internal")
+
+    [site] = carol.view("/mirrors")["sites"]
+
+    assert (site["name"], "has no READ permission" in site["problem"]) == ("north", True)
