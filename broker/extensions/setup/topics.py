@@ -243,7 +243,7 @@ def _plan_settings(plan: Plan, client: Client, owner: Topic | Group, described: 
     elif change.deleting:
         held = ", ".join(f"{name}={different[name]}" for name in change.deleting)
         plan.conflicts.append(
-            f"{owner.settings[change.deleting[0]].place}: {held} would delete records of topic {owner.name}. "
+            f"{owner.settings[change.deleting[0]].place}: {held} can delete records of topic {owner.name}. "
             f"{' '.join(change.counts)} If you accept that, run `millstream apply --accept-loss`"
         )
         if (harmless := _harmless_part(client, change)) is None:
