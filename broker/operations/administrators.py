@@ -15,11 +15,11 @@ from collections.abc import Collection, Sequence, Set
 
 from millstream.broker.client.acls import describe_entries
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, Unreachable
 from millstream.broker.client.users import describe_logins, describe_users
 from millstream.broker.security import CLUSTER_NAME, SCRAM_MECHANISMS, Acl, AclEffect, AclFilter, Operation, Resource
 from millstream.broker.security.acls import ANY_PRINCIPAL, WILDCARD
-from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol import KafkaError
 from millstream.protocol.messages.acls import ANY, MATCH, DeleteAclsFilter
 from millstream.protocol.messages.internal import DescribeLoginsResponse
 
@@ -62,10 +62,11 @@ def administrator_losses(
         first = client.retry(lambda: describe_logins(client.any())) or _UNKNOWN
         acls = _cluster_acls(client) if first.has_authorizer else set()
         credentials = {(user, each) for user, mechanisms in describe_users(client).items() for each in mechanisms}
-    except KafkaError as error:
-        if error.code not in (ErrorCode.CLUSTER_AUTHORIZATION_FAILED, ErrorCode.SECURITY_DISABLED):
-            raise
-        return []  # the broker refuses the change itself, or allows everything to everybody
+    except Unreachable:
+        raise
+    except (ClientError, KafkaError):
+        # The user may not list these, or the broker has no ACLs or no SCRAM. The change itself shows any real failure.
+        return []
     kept = {acl for acl in acls | created if not any(each.matches(acl) for each in filters)}
     remaining = (credentials | added) - removed
     known, _ = _administrators([first], remaining, kept)

@@ -90,7 +90,7 @@ def test_status_says_which_permission_is_missing_for_internal_topics(broker: Bro
     limited = ("--allow", "User:*", "--operation", "describe", "--topic", "limited", "--pattern", "prefixed")
     assert run(["acls", "create", *limited, *server]) == 0
     # The permission for the cluster would be enough.
-    assert run(["acls", "create", "--deny", "User:*", "--operation", "create", "--cluster", *server]) == 0
+    assert run(["acls", "create", "--deny", "User:*", "--operation", "create", "--cluster", "--yes", *server]) == 0
     with RawClient(broker.bootstrap) as client:
         joined = heartbeat(client, "limited")
 
