@@ -1,4 +1,4 @@
-"""Requests that move replicas between nodes, show how far they are, and elect leaders."""
+"""Requests that move replicas between nodes, show how far they are, elect leaders, and unregister nodes."""
 
 from __future__ import annotations
 
@@ -7,8 +7,11 @@ from functools import partial
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, check, check_all
-from millstream.protocol import ErrorCode, KafkaError, TopicPartition
+from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
+from millstream.protocol.messages.cluster import DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse
+from millstream.protocol.messages.controller import UnregisterBrokerRequest, UnregisterBrokerResponse
 from millstream.protocol.messages.replicas import (
+    THROTTLE_TAG,
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
     DescribeLogDirsRequest,
@@ -24,6 +27,7 @@ from millstream.protocol.messages.replicas import (
 )
 
 PREFERRED, UNCLEAN = 0, 1
+FENCED_BROKERS_MIN_VERSION = 2
 
 # The size in bytes of each replica, by (node id, topic, partition).
 ReplicaSizes = dict[tuple[int, str, int], int]
@@ -45,13 +49,33 @@ def reassignments(client: Client) -> dict[TopicPartition, OngoingPartitionReassi
     }
 
 
-def reassign(client: Client, replicas: Mapping[TopicPartition, Sequence[int] | None]) -> None:
-    """Start moving partitions to new replicas. None cancels a move. Raises the first KafkaError, if there is one."""
+def controller_ends_throttles(client: Client) -> bool:
+    """Whether `reassign` may have a `throttle`. Other clusters would ignore it."""
+    request = ListPartitionReassignmentsRequest(topics=[], unknown_tagged_fields=[(THROTTLE_TAG, b"")])
+    response = client.send_to_any(request, ListPartitionReassignmentsResponse)
+    check(response.error_code, response.error_message, about="cannot list the moves")
+    return THROTTLE_TAG in dict(response.unknown_tagged_fields or ())
+
+
+def reassign(
+    client: Client,
+    replicas: Mapping[TopicPartition, Sequence[int] | None],
+    *,
+    throttle: int | None = None,
+    keep_number: bool = False,
+) -> None:
+    """Start moving partitions to new replicas. None cancels a move. Raises the first KafkaError, if there is one.
+
+    `THROTTLE_TAG` explains `throttle`. `keep_number` refuses a move that changes the replication factor."""
     topics: dict[str, ReassignableTopic] = {}
     for (topic, index), wanted in replicas.items():
         partition = ReassignablePartition(partition_index=index, replicas=None if wanted is None else list(wanted))
         topics.setdefault(topic, ReassignableTopic(name=topic)).partitions.append(partition)
-    request = AlterPartitionReassignmentsRequest(topics=list(topics.values()))
+    request = AlterPartitionReassignmentsRequest(
+        topics=list(topics.values()), allow_replication_factor_change=not keep_number
+    )
+    if throttle is not None:
+        request.unknown_tagged_fields = [(THROTTLE_TAG, min(throttle, 2**63 - 1).to_bytes(8))]
     response = client.send_to_any(request, AlterPartitionReassignmentsResponse)
     check(response.error_code, response.error_message, about="cannot move partitions")
     check_all(
@@ -131,3 +155,22 @@ def elect_leaders(
                 if error.code is not ErrorCode.ELECTION_NOT_NEEDED:
                     failures.append(error)
     return sorted(elected), failures
+
+
+def registered_brokers(client: Client) -> Sequence[DescribeClusterBroker]:
+    """All brokers, also the fenced ones. Empty before Kafka 4.0, which does not list those."""
+    if client.any().api_versions.get(ApiKey.DESCRIBE_CLUSTER, (0, 0))[1] < FENCED_BROKERS_MIN_VERSION:
+        return []
+    response = client.send_to_any(DescribeClusterRequest(include_fenced_brokers=True), DescribeClusterResponse)
+    check(response.error_code, response.error_message, about="cannot describe the cluster")
+    return response.brokers
+
+
+def fenced_brokers(client: Client) -> set[int]:
+    """Registered brokers that do not serve clients."""
+    return {each.broker_id for each in registered_brokers(client) if each.is_fenced}
+
+
+def unregister_broker(client: Client, node: int) -> None:
+    response = client.send_to_any(UnregisterBrokerRequest(broker_id=node), UnregisterBrokerResponse)
+    check(response.error_code, response.error_message, about=f"node {node}")

@@ -49,6 +49,7 @@ from millstream.broker.controller.lost_replicas import (
     missing_reports,
     unreadable_partitions,
 )
+from millstream.broker.controller.move_throttles import decide_speed, with_throttle
 from millstream.broker.controller.node_settings import decide_settings
 from millstream.broker.controller.proposals import Proposals
 from millstream.broker.controller.reassignment import Reassignment, decide_reassignments
@@ -266,16 +267,27 @@ class BrokerManager:
     # --- requests of operators -------------------------------------------------------------------------------------
 
     async def reassign(
-        self, reassignments: Iterable[Reassignment], *, may_change_factor: bool
+        self, reassignments: Iterable[Reassignment], *, may_change_factor: bool, throttle: int = 0
     ) -> list[KafkaError | None]:
-        """Start or cancel reassignments. Returns one outcome for each, in order."""
+        """Start or cancel reassignments, with a `throttle` in bytes per second. Returns one outcome for each."""
+
+        def decide(
+            may_replace: MayReplace, image: MetadataImage, some: Sequence[Reassignment]
+        ) -> tuple[list[MetadataRecord], list[KafkaError | None]]:
+            records, outcomes = decide_reassignments(
+                image, some, may_change_factor=may_change_factor, may_replace=may_replace
+            )
+            return with_throttle(image, records, throttle) if throttle else records, outcomes
 
         async def commit(some: Sequence[Reassignment], may_replace: MayReplace) -> list[KafkaError | None]:
-            decide = partial(decide_reassignments, may_change_factor=may_change_factor, may_replace=may_replace)
-            return await self._proposals.commit_each(some, decide)
+            return await self._proposals.commit_each(some, partial(decide, may_replace))
 
         move_of = partial(removed_leader, self._proposals.image)
         return await self.handovers.for_each_leader(reassignments, move_of, commit)
+
+    async def change_speed(self, bytes_per_second: int) -> None:
+        """Throttle all running reassignments. 0 ends their throttle."""
+        await self._proposals.commit_each(self._proposals.image.topics_by_name, partial(decide_speed, bytes_per_second))
 
     async def elect_leaders(
         self, partitions: Iterable[TopicPartition] | None, *, unclean: bool

@@ -1,6 +1,7 @@
 """AlterPartitionReassignments (API key 45): moves partitions to other brokers, or cancels a move (KIP-455).
 
-v1 can forbid a change of the replication factor (KIP-860).
+v1 can forbid a change of the replication factor (KIP-860). `THROTTLE_TAG` sets a throttle that ends with the moves. It
+also needs ALTER_CONFIGS on the cluster and on the named topics.
 """
 
 from __future__ import annotations
@@ -12,10 +13,14 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handler_support.calls import within
+from millstream.broker.handler_support.config_resources import settings_permission
+from millstream.broker.metadata import stores_move_throttles
 from millstream.broker.request import RequestContext
-from millstream.broker.security import ALTER_CLUSTER
-from millstream.protocol.errors import KafkaError
+from millstream.broker.security import ALTER_CLUSTER, Operation
+from millstream.protocol.config_numbers import ResourceType
+from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.replicas import (
+    THROTTLE_TAG,
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
     ReassignablePartitionResponse,
@@ -35,13 +40,35 @@ async def handle(
     )
     response = AlterPartitionReassignmentsResponse(allow_replication_factor_change=may_change, error_message=None)
     try:
-        change = services.brokers.reassign(wishes, may_change_factor=may_change)
+        throttle = await services.slices.run(_throttle(services, context, request))
+        if throttle is not None and not request.topics:
+            await within(request.timeout_ms, services.brokers.change_speed(throttle))
+            return response
+        change = services.brokers.reassign(wishes, may_change_factor=may_change, throttle=throttle or 0)
         outcomes = await within(request.timeout_ms, change)
     except KafkaError as error:
         response.error_code, response.error_message = error.code, error.message
         return response
     await services.slices.run(_answer(response, request, outcomes))
     return response
+
+
+def _throttle(
+    services: Services, context: RequestContext, request: AlterPartitionReassignmentsRequest
+) -> Steps[int | None]:
+    """The bytes per second that the request asks for. Raises KafkaError."""
+    field = dict(request.unknown_tagged_fields or ()).get(THROTTLE_TAG)
+    if field is None:
+        return None
+    if len(field) != 8 or (throttle := int.from_bytes(field, signed=True)) < 0:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, "the throttle must be an int64 that is not negative")
+    if not stores_move_throttles(services.controller.image):
+        raise KafkaError(ErrorCode.INVALID_REQUEST, "a throttle in this request needs metadata.version 36")
+    require(services, context, settings_permission(ResourceType.BROKER, Operation.ALTER_CONFIGS))
+    for topic in request.topics:
+        require(services, context, settings_permission(ResourceType.TOPIC, Operation.ALTER_CONFIGS), topic.name)
+        yield
+    return throttle
 
 
 def _answer(

@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from millstream.broker.config.definition import LONG_MAX
+from millstream.broker.config.move_throttles import Claim, Setting
 from millstream.broker.metadata import records as kinds
 from millstream.broker.metadata.image import (
     BrokerRegistration,
@@ -56,6 +57,7 @@ class MetadataDelta:
         self._delegation_tokens = base.delegation_tokens
         self._applied_setups = base.applied_setups
         self._configs: dict[tuple[int, str], dict[str, str]] = {}
+        self._move_throttles: dict[Setting, Claim] | None = None
         # The changed access control entries. None while they are those of the base image.
         self._acls: set[Acl] | None = None
         # The new quotas of each entity whose quotas this delta changes.
@@ -82,6 +84,7 @@ class MetadataDelta:
             topics_by_name=by_name,
             topics_by_id=by_id,
             configs=self._complete_configs(),
+            move_throttles=base.move_throttles if self._move_throttles is None else self._move_throttles,
             names_by_collision_key=by_collision_key,
             deleted_topic_names=self._topics.deleted_names,
             deleted_topic_ids=self._topics.deleted_ids,
@@ -219,6 +222,15 @@ class MetadataDelta:
             values[record.key] = record.value
         self.changed_configs.add(resource)
 
+    def _move_throttle(self, record: kinds.MoveThrottleRecord) -> None:
+        if self._move_throttles is None:
+            self._move_throttles = dict(self.base.move_throttles)
+        setting = record.resource_type, record.resource_name, record.key
+        if record.value is None:
+            del self._move_throttles[setting]
+        else:
+            self._move_throttles[setting] = Claim(record.value, record.former)
+
     def _producer_ids(self, record: kinds.ProducerIdsRecord) -> None:
         assert record.next_producer_id > self._next_producer_id, "producer ids are allocated once"
         self._next_producer_id = record.next_producer_id
@@ -305,6 +317,7 @@ _REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
     kinds.PartitionChangeRecord: lambda delta, record: delta._topics.change_partition(record),
     kinds.RemoveTopicRecord: MetadataDelta._remove_topic,
     kinds.ConfigRecord: MetadataDelta._config,
+    kinds.MoveThrottleRecord: MetadataDelta._move_throttle,
     kinds.ProducerIdsRecord: MetadataDelta._producer_ids,
     kinds.UserScramCredentialRecord: MetadataDelta._user_scram_credential,
     kinds.RemoveUserScramCredentialRecord: MetadataDelta._remove_user_scram_credential,

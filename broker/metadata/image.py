@@ -13,6 +13,7 @@ from types import MappingProxyType
 
 import msgspec
 
+from millstream.broker.config.move_throttles import Claim, Setting
 from millstream.broker.metadata.applied_setups import AppliedSetups
 from millstream.broker.metadata.mirrors import Mirror, MirrorTopic, SentPartitions
 from millstream.broker.metadata.records import RESOURCE_BROKER, RESOURCE_TOPIC
@@ -108,6 +109,8 @@ class MetadataImage:
     topics_by_id: Mapping[bytes, TopicImage] = field(default_factory=dict)
     # By (resource type, resource name). A resource without configs is absent.
     configs: Mapping[tuple[int, str], Mapping[str, str]] = field(default_factory=dict)
+    # The configs that throttle running reassignments, and end with them.
+    move_throttles: Mapping[Setting, Claim] = field(default_factory=dict)
     # Topic names by collision key (see topic_names.collision_key).
     names_by_collision_key: Mapping[str, str] = field(default_factory=dict)
     # The names of the topics that were deleted last and not created again, as an ordered set, oldest first.

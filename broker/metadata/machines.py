@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-MACHINE_TAG = 10_002
+from millstream.protocol.messages.cluster import MACHINE_TAG
 
 TaggedField = tuple[int, bytes]
 

@@ -169,6 +169,18 @@ class ConfigRecord(_Record, frozen=True, tag="config"):
     value: str | None = None
 
 
+class MoveThrottleRecord(_Record, frozen=True, tag="move_throttle"):
+    """A setting has `value` only while partitions move, and then returns to `former`. From level 36 on.
+
+    Without `value`, the setting belongs to no move any more."""
+
+    resource_type: int
+    resource_name: str
+    key: str
+    value: str | None = None
+    former: str | None = None
+
+
 class ProducerIdsRecord(_Record, frozen=True, tag="producer_ids"):
     """All producer ids below `next_producer_id` are allocated. The latest block of ids went to `broker_id`."""
 
@@ -344,6 +356,7 @@ MetadataRecord = (
     | PartitionChangeRecord
     | RemoveTopicRecord
     | ConfigRecord
+    | MoveThrottleRecord
     | ProducerIdsRecord
     | UserScramCredentialRecord
     | RemoveUserScramCredentialRecord
@@ -365,7 +378,7 @@ MetadataRecord = (
     | AppliedEntriesRecord
 )
 # The kinds of records that only FORMAT_VERSION has.
-_NEWEST_KINDS = frozenset({SentOffsetsRecord, SetupSaltRecord, AppliedEntriesRecord})
+_NEWEST_KINDS = frozenset({MoveThrottleRecord, SentOffsetsRecord, SetupSaltRecord, AppliedEntriesRecord})
 
 
 class _Envelope(msgspec.Struct, frozen=True, array_like=True):

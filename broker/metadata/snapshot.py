@@ -42,6 +42,8 @@ def image_records(image: MetadataImage) -> Iterator[MetadataRecord]:
     for (resource_type, resource_name), values in image.configs.items():
         for key, value in values.items():
             yield kinds.ConfigRecord(resource_type, resource_name, key, value)
+    for setting, claim in image.move_throttles.items():
+        yield kinds.MoveThrottleRecord(*setting, *claim)
     if image.next_producer_id:
         yield kinds.ProducerIdsRecord(_NO_BROKER, _NO_BROKER, image.next_producer_id)
     for (mechanism, user), credential in image.scram_credentials.items():

@@ -19,6 +19,8 @@ from millstream.protocol.schema import (
 
 # A tagged field of this project. If a DescribeCluster request has it, the response has the node's release as text.
 RELEASE_TAG = 10_010
+# Our tagged field of a broker: the name of its machine, in UTF-8.
+MACHINE_TAG = 10_002
 
 
 class DescribeClusterRequest(Request, api=ApiKey.DESCRIBE_CLUSTER, versions=(0, 2), flexible_since=0):

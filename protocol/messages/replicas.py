@@ -19,6 +19,11 @@ from millstream.protocol.schema import (
     field,
 )
 
+# Our tagged field for a throttle that ends with its reassignments. In AlterPartitionReassignments, it has the bytes per
+# second, as an int64. Without topics, that is the new speed of all running reassignments, and 0 ends their throttle.
+# ListPartitionReassignments returns the empty field of its request if the cluster supports this.
+THROTTLE_TAG = 10_000
+
 
 class AlterPartitionReassignmentsRequest(
     Request, api=ApiKey.ALTER_PARTITION_REASSIGNMENTS, versions=(0, 1), flexible_since=0

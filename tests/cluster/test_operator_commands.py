@@ -23,7 +23,6 @@ from millstream.broker.client.reassignments import reassign, running_moves
 from millstream.broker.extensions.backup.manifest import read_manifest
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
-from millstream.broker.tools.cli.partitions.moves import clear_throttle
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.topics import (
     CreatableReplicaAssignment,
@@ -158,7 +157,7 @@ def test_drain_also_moves_a_topic_that_is_created_meanwhile(cluster: ClusterProc
         with connected(cluster.bootstrap) as client:
             wait_until(lambda: running_moves(client))
             client.send_to_any(CreateTopicsRequest(topics=[late], timeout_ms=30_000), CreateTopicsResponse)
-            clear_throttle(client)
+            reassign(client, {}, throttle=0)
 
     with ThreadPoolExecutor(1) as pool:
         pool.submit(create_topic)
@@ -213,7 +212,10 @@ def test_replicas_are_added_and_a_throttled_move_is_cancelled(cluster: ClusterPr
     assert millstream("partitions", "cancel", "--json") == {"cancelled": ["slow-0"]}
 
     assert replicas(millstream, "slow") == [before]
-    assert "throttled" not in millstream("configs", "describe", "broker", target)
+    assert "throttled" in millstream("configs", "describe", "broker", target), "an operator has set it"
+    millstream("configs", "alter", "topic", "slow", "--delete", "follower.replication.throttled.replicas")
+    for node in nodes:
+        millstream("configs", "alter", "broker", node, "--delete", "follower.replication.throttled.rate")
     millstream("partitions", "move", "slow", "--replicas", "3", "--execute")
     assert [len(one) for one in replicas(millstream, "slow")] == [3]
 

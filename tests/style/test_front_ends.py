@@ -15,7 +15,8 @@ CHANGES = {
     "groups": """OffsetCommitRequest OffsetDeleteRequest DeleteGroupsRequest AlterShareGroupOffsetsRequest
         DeleteShareGroupOffsetsRequest remove_members delete_group delete_offsets commit_offsets commit_each
         set_start_offsets forget_topics""",
-    "moves": "AlterPartitionReassignmentsRequest ElectLeadersRequest UnregisterBrokerRequest reassign elect_leaders",
+    "moves": """AlterPartitionReassignmentsRequest ElectLeadersRequest UnregisterBrokerRequest reassign elect_leaders
+        unregister_broker""",
     "access": """CreateAclsRequest DeleteAclsRequest AlterClientQuotasRequest AlterUserScramCredentialsRequest
         create_acls delete_acls alter_quotas alter_user""",
     "transactions": "InitProducerIdRequest WriteTxnMarkersRequest fence_producer write_abort_marker",
@@ -23,16 +24,7 @@ CHANGES = {
 # The files that do not use an operation yet. Add none.
 REMAINING = {
     "topics and settings": {
-        "broker/extensions/console/cluster/move_limits.py",
         "broker/extensions/setup/removing.py",
-        "broker/tools/cli/partitions/moves.py",
-    },
-    "moves": {
-        "broker/extensions/console/cluster/moves_page.py",
-        "broker/tools/cli/cluster/cluster.py",
-        "broker/tools/cli/partitions/moves.py",
-        "broker/tools/cli/partitions/partitions.py",
-        "broker/tools/cli/process_moves.py",
     },
     "transactions": {
         "broker/extensions/setup/removing.py",

@@ -103,7 +103,7 @@ async def change(
             await move_partitions(visitor, form, pages.move_limits)
             return "/moves"
         case ["moves", "limit"]:
-            await change_limit(visitor, form, pages.move_limits, pages.slices)
+            await change_limit(visitor, form, pages.move_limits, pages.slices, warn)
             return "/moves"
         case ["schemas"]:
             return address("schemas", await register(visitor, form))

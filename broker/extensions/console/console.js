@@ -231,8 +231,11 @@ if (findLive()) {
     const found = page.getElementById(live.id);
     // An error page says why, for example that the user or the group was deleted.
     if (!found) return markStale(page.querySelector("main > .problem")?.textContent);
-    // Selected text would be lost, and so would what one has opened.
-    if (getSelection().type === "Range" || live.querySelector("details[open], .refusal")) {
+    // Selected text would be lost, and so would what one has opened or chosen.
+    const isChosen = [...live.querySelectorAll("select")].some(
+      (each) => each === document.activeElement || each.value !== (each.querySelector("[selected]") ?? each[0])?.value,
+    );
+    if (isChosen || getSelection().type === "Range" || live.querySelector("details[open], .refusal")) {
       if (!found.querySelector(".fine")) live.querySelector(".fine")?.remove();
       return mark("notice paused", "These numbers stand still while something is open or selected.");
     }

@@ -285,7 +285,7 @@ class Pages:
                 return Found([moves], partial(moves_page, moves, can_change=self.can_change))
             case ["plan"]:
                 planned = await plan_moves(visit.visitor, visit.query, self.logs, self.slices)
-                return Found([planned], partial(move_plan_page, planned, move_effect(visit.visitor, planned)))
+                return Found([planned], partial(move_plan_page, planned, await move_effect(visit.visitor, planned)))
         return None
 
     async def _find_matches(self, visit: Visit) -> Found | None:

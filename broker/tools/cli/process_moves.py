@@ -16,25 +16,23 @@ from functools import partial
 from typing import Any
 
 from millstream.broker.client.client import Bootstrap, Client
-from millstream.broker.client.errors import ClientError, check
-from millstream.broker.client.moves import Move
-from millstream.broker.client.partition_plans import Assignments, Plan
-from millstream.broker.client.reassignments import elect_leaders, reassign, reassignments, replica_sizes
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.reassignments import fenced_brokers, reassignments, replica_sizes
 from millstream.broker.config import BrokerConfig
 from millstream.broker.health.disk import nearly_full_bytes
 from millstream.broker.node.security import peer_security
+from millstream.broker.operations.move_throttles import MoveThrottle
+from millstream.broker.operations.moves import Unregistration, cancel_moves, full_sizes, new_placement, plan_moves
+from millstream.broker.operations.placement import Assignments, Move, Placement
 from millstream.broker.platform.data_directory import DiskSpace, disk_space
 from millstream.broker.security.tls import client_context
 from millstream.broker.text import size_text
 from millstream.broker.tools.cli.app import exit_code_of
-from millstream.broker.tools.cli.cluster.findings import fenced_brokers
 from millstream.broker.tools.cli.node_log import log_to_stderr
 from millstream.broker.tools.cli.output import counted
-from millstream.broker.tools.cli.partitions.moves import clear_throttle, full_sizes, new_plan, start_moves
 from millstream.broker.tools.processes.child import connect_to_parent
-from millstream.protocol import TopicPartition
+from millstream.protocol import KafkaError, TopicPartition
 from millstream.protocol.errors import ErrorCode
-from millstream.protocol.messages.controller import UnregisterBrokerRequest, UnregisterBrokerResponse
 
 logger = logging.getLogger(__name__)
 
@@ -83,10 +81,8 @@ def move_partitions(
     """Spread the partitions of this machine evenly over the nodes `staying`, and leave none on the others."""
     disk = SharedDisk({*staying, *leaving}, space)
     for _ in range(PLANS_MAX):
-        if _wait_for_moves(client, disk):
-            # The service may have stopped before this program could remove its throttle.
-            clear_throttle(client)
-        before = new_plan(client).before
+        _wait_for_moves(client, disk)
+        before = new_placement(client).before
         stopped = fenced_brokers(client)
         available = set(client.brokers()) - stopped
         after = spread(without_nodes(before, staying, leaving, available, stopped), staying)
@@ -108,7 +104,7 @@ def without_nodes(
 
     These replicas move to the nodes `staying` on this machine. If those are too few to keep a partition's replication
     factor, other `available` nodes are used too. Raises ClientError if keeping it would need a `stopped` node."""
-    plan = Plan(assignments, dict.fromkeys([*staying, *sorted(available)]))
+    plan = Placement(assignments, dict.fromkeys([*staying, *sorted(available)]))
     for key, replicas in assignments.items():
         others = [node for node in replicas if node not in leaving]
         if len(others) == len(replicas):
@@ -130,7 +126,7 @@ def spread(assignments: Assignments, nodes: Sequence[int]) -> dict[TopicPartitio
     after = {key: list(replicas) for key, replicas in assignments.items()}
     for leads in (True, False):
         of_kind = {key: replicas for key, replicas in after.items() if (replicas[0] in nodes) is leads}
-        plan = Plan(of_kind, dict.fromkeys(nodes))
+        plan = Placement(of_kind, dict.fromkeys(nodes))
         plan.balance()
         after |= plan.changes()
     return after
@@ -190,7 +186,7 @@ def _move_in_rounds(client: Client, moves: Sequence[Move], disk: SharedDisk) -> 
             moved = {(move.topic, move.partition) for move in chosen}
             # Drop the waiting moves whose partition an operator has moved or deleted meanwhile. The next plan covers
             # them.
-            present = new_plan(client).before
+            present = new_placement(client).before
             waiting[:] = [
                 move
                 for move in waiting
@@ -202,40 +198,39 @@ def _move_in_rounds(client: Client, moves: Sequence[Move], disk: SharedDisk) -> 
 
 def _make(client: Client, moves: Sequence[Move], disk: SharedDisk, *, throttle: int | None) -> None:
     logger.info("moving %s between the processes of this machine", counted(len(moves), "partition"))
-    start_moves(client, moves, throttle=throttle)
-    _wait_for_moves(client, disk)
-    if throttle is not None:
-        clear_throttle(client)
-    elect_leaders(client, [(move.topic, move.partition) for move in moves], unclean=False)
+    plan, limit = plan_moves(client, moves), MoveThrottle()
+    plan.apply(client, limit, throttle)
+    try:
+        _wait_for_moves(client, disk)
+    finally:
+        limit.end(client)
+    plan.elect_leaders(client)
 
 
-def _wait_for_moves(client: Client, disk: SharedDisk) -> bool:
+def _wait_for_moves(client: Client, disk: SharedDisk) -> None:
     """Wait for all moves, also of operators and other machines: two plans at a time would disturb each other.
 
-    Returns whether there were any. Raises ClientError after it has cancelled moves that would fill the disk."""
-    has_waited = False
+    Raises ClientError after it has cancelled moves that would fill the disk."""
     while running := reassignments(client):
-        has_waited = True
         within = [
             Move(*key, each.replicas, each.adding_replicas)
             for key, each in running.items()
             if disk.nodes & {*each.adding_replicas} and disk.nodes & {*each.removing_replicas}
         ]
         if within and disk.is_running_out:
-            reassign(client, {(move.topic, move.partition): None for move in within})
-            if len(within) == len(running):
-                clear_throttle(client)
+            cancel_moves(client, [(move.topic, move.partition) for move in within])
             raise disk.lack_of_space(within)
         time.sleep(POLL_S)
-    return has_waited
 
 
 def remove_nodes(client: Client, leaving: Sequence[int]) -> None:
     """Remove nodes that have stopped from the cluster. Raises ClientError if one of them has a partition."""
-    for key, replicas in new_plan(client).before.items():
+    for key, replicas in new_placement(client).before.items():
         if used := set(replicas) & set(leaving):
             raise ClientError(f"partition {key[0]}-{key[1]} was placed on node {min(used)}, and has to move first")
     for node in leaving:
-        response = client.send_to_any(UnregisterBrokerRequest(broker_id=node), UnregisterBrokerResponse)
-        if response.error_code != ErrorCode.BROKER_ID_NOT_REGISTERED:
-            check(response.error_code, response.error_message, about=f"node {node}")
+        try:
+            Unregistration(title=f"Remove process {node}", node=node).apply(client)
+        except KafkaError as error:
+            if error.code is not ErrorCode.BROKER_ID_NOT_REGISTERED:
+                raise

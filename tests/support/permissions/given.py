@@ -1,6 +1,7 @@
 """What a scene can contain, beside its topic."""
 
 import json
+import re
 import struct
 
 from millstream.broker.security import AclEffect, Operation, Resource
@@ -8,7 +9,7 @@ from millstream.protocol import ApiKey
 from millstream.protocol.config_numbers import ResourceType
 from support.network.canned_http import answer
 from support.permissions.messages import ONE, batch
-from support.permissions.node import CREDENTIAL
+from support.permissions.node import ADMIN, CONSOLE, CREDENTIAL
 
 # The fields of requests that the rows send, too.
 CLASSIC_JOIN = {"protocol_type": "consumer", "protocols": ONE, "name": "range", "group_instance_id": "instance"}
@@ -47,6 +48,12 @@ def coordinators(scene):
 def throttled_node(scene):
     name = "leader.replication.throttled.rate"
     scene.do(ApiKey.INCREMENTAL_ALTER_CONFIGS, **setting(ResourceType.BROKER, "1", name, "1000000"))
+
+
+def confirmed_removal(scene):
+    """The field that confirms the removal of the node's throttle."""
+    _, text = scene.node.http(ADMIN, CONSOLE, "POST", "/moves/limit", "shown=")
+    return "".join(re.findall(r'name="shown" value="([^"]*)"', json.loads(text).get("confirmation", "")))
 
 
 # --- groups ---

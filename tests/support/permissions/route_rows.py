@@ -192,7 +192,12 @@ NODES = [
     Route("GET /moves", [CLUSTER.DESCRIBE]),
     Route("GET /moves/plan?topic=$topic", [CLUSTER.ALTER]),
     Route("POST /moves", [CLUSTER.ALTER], {"replicas": '{"$topic": {"0": [1]}}'}),
-    action("/moves/limit", [CLUSTER.ALTER, CLUSTER.ALTER_CONFIGS], {}, [given.throttled_node]),
+    action(
+        "/moves/limit",
+        [CLUSTER.ALTER, CLUSTER.ALTER_CONFIGS],
+        {"shown": given.confirmed_removal},
+        [given.throttled_node],
+    ),
     Route("GET /mirrors", [CLUSTER.DESCRIBE]),
     Route("GET /mirrors/main", [CLUSTER.DESCRIBE], fails=404),
     Route("GET /mirrors/main/change?action=pause", [CLUSTER.ALTER], fails=400),

@@ -1,34 +1,28 @@
-"""Sets and removes the replication throttle that limits how fast partitions move.
-
-The throttle settings do not expire when the moves are complete, and would then slow down replicas that catch up. So the
-node whose console set the throttle puts the former values back afterwards. If that node has stopped meanwhile, the
-page about moves still shows the throttle, and a user can remove it there.
-"""
+"""What throttles the running moves, and the end of a throttle in a cluster below `metadata.version` 36."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Sequence
 
-from millstream.broker.client.configs import Alterations
-from millstream.broker.client.moves import THROTTLED_RATES, THROTTLED_REPLICAS, Move, throttle_settings
+from millstream.broker.client.client import Client
+from millstream.broker.config.move_throttles import THROTTLED_RATES, THROTTLED_REPLICAS, Setting
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.event_loop.tasks import TaskKind, start_task
-from millstream.broker.extensions.console.gateway.visitor import Visitor, check
+from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.network.http import HttpError
+from millstream.broker.operations.move_throttles import MoveThrottle
+from millstream.broker.operations.placement import Move
 from millstream.broker.security import ALTER_CLUSTER
 from millstream.protocol.config_numbers import ResourceType
-from millstream.protocol.messages.configs import AlterableConfig, AlterConfigsResource, IncrementalAlterConfigsRequest
 
 logger = logging.getLogger(__name__)
 
 # How often the moves are checked for their end.
 INTERVAL_S = 2.0
-
-# The type and name of a resource, and the name of one of its settings.
-Setting = tuple[ResourceType, str, str]
 
 
 def moving_partitions(image: MetadataImage) -> Steps[list[Move]]:
@@ -67,73 +61,33 @@ def throttles_of(image: MetadataImage, moves: Sequence[Move]) -> Steps[list[Sett
 
 
 class MoveLimits:
+    """Owns this console's `MoveThrottle`, and ends it after the moves if the controller does not."""
+
     def __init__(self, slices: Slices) -> None:
+        self.throttle = MoveThrottle()
         self._slices = slices
-        self._removal: asyncio.Task[None] | None = None
-        # For each setting that this console has changed: its former value, and the values that it has got here.
-        self._changed: dict[Setting, tuple[str | None, frozenset[str]]] = {}
+        self._lock = asyncio.Lock()
+        self._ending: asyncio.Task[None] | None = None
 
     def stop(self) -> None:
-        if self._removal is not None:
-            self._removal.cancel()
+        if self._ending is not None:
+            self._ending.cancel()
 
-    async def set(self, visitor: Visitor, moves: Sequence[Move], bytes_per_second: int) -> None:
-        """Throttle the replication of `moves`. Raises HttpError.
+    async def run(self, visitor: Visitor, work: Callable[[Client], None]) -> None:
+        """Run an operation that uses `throttle`. Raises HttpError."""
+        async with self._lock:
+            try:
+                await run_operation(visitor, work)
+            finally:
+                if self.throttle.claims and (self._ending is None or self._ending.done()):
+                    self._ending = start_task(self._end(visitor), TaskKind.VITAL, name="remove-move-limits")
 
-        Call `remove_at_the_end` after starting the moves. Also call it if this method fails."""
-        self.stop()
-        image, changes = visitor.view.whole(ALTER_CLUSTER), {}
-        for (kind, resource), values in throttle_settings(moves, visitor.view.active_nodes(), bytes_per_second).items():
-            for name, wanted in values.items():
-                setting, present = (kind, resource, name), image.resource_configs(kind, resource).get(name)
-                changes[setting] = _joined(present, wanted) if kind is ResourceType.TOPIC else wanted
-                former, own = self._changed.get(setting, (None, frozenset()))
-                self._changed[setting] = former if present in own else present, own | {changes[setting]}
-        await _alter(visitor, changes)
-
-    def remove_at_the_end(self, visitor: Visitor) -> None:
-        """Undo `set` when no partition moves any more."""
-        self.stop()
-        self._removal = start_task(self._remove_at_the_end(visitor), TaskKind.VITAL, name="remove-move-limits")
-
-    async def remove(self, visitor: Visitor, settings: Sequence[Setting] = ()) -> None:
-        """Undo `set`, except where somebody has changed a value since. Also remove `settings`. Raises HttpError."""
-        image = visitor.view.whole(ALTER_CLUSTER)
-        restored = {
-            (kind, resource, name): former
-            for (kind, resource, name), (former, own) in self._changed.items()
-            if image.resource_configs(kind, resource).get(name) in own
-        }
-        await _alter(visitor, restored | dict.fromkeys(settings))
-        self._changed.clear()
-
-    async def _remove_at_the_end(self, visitor: Visitor) -> None:
+    async def _end(self, visitor: Visitor) -> None:
         try:
-            while True:
+            while self.throttle.claims:
                 await asyncio.sleep(INTERVAL_S)
-                if not await self._slices.run(moving_partitions(visitor.view.whole(ALTER_CLUSTER))):
-                    await self.remove(visitor)
-                    return
+                async with self._lock:
+                    if not await self._slices.run(moving_partitions(visitor.view.whole(ALTER_CLUSTER))):
+                        await run_operation(visitor, self.throttle.end)
         except HttpError as error:
             logger.warning("the speed limit of moved partitions was not removed: %s", error)
-
-
-def _joined(present: str | None, added: str) -> str:
-    """Two lists of throttled replicas as one."""
-    replicas = dict.fromkeys(filter(None, map(str.strip, f"{present or ''},{added}".split(","))))
-    return "*" if "*" in replicas else ",".join(replicas)
-
-
-async def _alter(visitor: Visitor, changes: Mapping[Setting, str | None]) -> None:
-    """None removes a setting."""
-    resources: dict[tuple[ResourceType, str], list[AlterableConfig]] = {}
-    for (kind, resource, name), value in changes.items():
-        alteration = Alterations(delete=[name]) if value is None else Alterations(set={name: value})
-        resources.setdefault((kind, resource), []).extend(alteration.entries())
-    altered = [
-        AlterConfigsResource(resource_type=kind, resource_name=name, configs=configs)
-        for (kind, name), configs in resources.items()
-    ]
-    if altered:
-        for response in (await visitor.call(IncrementalAlterConfigsRequest(resources=altered))).responses:
-            check(response)

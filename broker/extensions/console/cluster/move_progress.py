@@ -7,12 +7,12 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from millstream.broker.client.moves import Move
 from millstream.broker.extensions.console.gateway.nodes import ask_nodes
 from millstream.broker.extensions.console.gateway.partition_logs import INTERVAL_MIN_S, replica_sizes
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.network import PeerConnection
+from millstream.broker.operations.placement import Move
 from millstream.broker.text import duration_text
 from millstream.protocol import TopicPartition
 

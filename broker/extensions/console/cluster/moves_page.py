@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Annotated
 
 import msgspec
 
+from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.moves import Move, moves_to
-from millstream.broker.client.partition_plans import Plan
-from millstream.broker.config import MIN_ISR
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.console.cluster.move_limits import (
@@ -25,7 +23,9 @@ from millstream.broker.extensions.console.cluster.move_limits import (
 from millstream.broker.extensions.console.cluster.move_progress import MoveProgress, RunningMove
 from millstream.broker.extensions.console.confirmation import Effect, Unchanged, confirm, is_from_page, preview_page
 from millstream.broker.extensions.console.gateway.partition_logs import LogReader
-from millstream.broker.extensions.console.gateway.visitor import Visitor, refusal
+from millstream.broker.extensions.console.gateway.permissions import ALTER_CLUSTER_SETTINGS
+from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.parameters import is_checked, whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
@@ -44,17 +44,14 @@ from millstream.broker.extensions.console.rendering.layout import (
     table,
     text_field,
 )
-from millstream.broker.extensions.console.topics.topic_actions import INT16_MAX, INT32_MAX, TIMEOUT_MS
-from millstream.broker.metadata import MetadataImage, name_some
+from millstream.broker.extensions.console.topics.topic_actions import INT16_MAX, INT32_MAX
+from millstream.broker.metadata import MetadataImage
 from millstream.broker.network.http import HttpError
+from millstream.broker.operations import moves as operations
+from millstream.broker.operations.move_throttles import owners_of, remove_throttles
+from millstream.broker.operations.placement import Move, Placement, moves_to
 from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from millstream.broker.text import count_text
-from millstream.protocol.config_numbers import ResourceType
-from millstream.protocol.messages.replicas import (
-    AlterPartitionReassignmentsRequest,
-    ReassignablePartition,
-    ReassignableTopic,
-)
 
 # How many moves one plan has. The rest needs another plan, when these are complete.
 MOVES_MAX = 500
@@ -70,12 +67,13 @@ class RunningMoves:
     """The reassignments in progress.
 
     `found` counts them, and `moving` has the first `MOVES_MAX`. `throttle` is the most bytes per second that each node
-    copies."""
+    copies. `nodes` are the available ones, and `stopped_nodes` the others that are registered or have replicas."""
 
     moving: list[RunningMove]
     found: int
     nodes: list[int]
     throttle: int | None
+    stopped_nodes: list[int]
 
 
 @dataclass(slots=True)
@@ -91,7 +89,17 @@ async def running_moves(visitor: Visitor, progress: MoveProgress, slices: Slices
     image = visitor.view.whole(DESCRIBE_CLUSTER)
     moving = await slices.run(moving_partitions(image))
     shown = await progress.measure(visitor, image, moving[:MOVES_MAX])
-    return RunningMoves(shown, len(moving), visitor.view.active_nodes(), present_limit(image, shown))
+    active = visitor.view.active_nodes()
+    stopped = sorted((await slices.run(_known_nodes(image))).difference(active))
+    return RunningMoves(shown, len(moving), active, present_limit(image, shown), stopped)
+
+
+def _known_nodes(image: MetadataImage) -> Steps[set[int]]:
+    nodes = set(image.brokers)
+    for topic in image.topics_by_name.values():
+        nodes.update(*(each.replicas for each in topic.partitions))
+        yield
+    return nodes
 
 
 async def plan_moves(visitor: Visitor, parameters: Mapping[str, str], reader: LogReader, slices: Slices) -> MovePlan:
@@ -113,14 +121,12 @@ async def plan_moves(visitor: Visitor, parameters: Mapping[str, str], reader: Lo
     racks = {node: image.brokers[node].rack for node in visitor.view.active_nodes()}
     machines = {node: broker.machine for node, broker in image.brokers.items() if broker.machine is not None}
 
-    def make_plan() -> Plan:
-        plan = Plan(assignments, racks, machines)
+    def make_plan() -> Placement:
+        plan = Placement(assignments, racks, machines)
         if name:
             plan.place([key for key in assignments if key[0] == name], available, replica_count=replicas)
         elif drained is not None:
-            leaving = plan.nodes_with(drained)
-            on_node = [key for key, nodes in assignments.items() if not leaving.isdisjoint(nodes)]
-            plan.place(on_node, [node for node in available if node not in leaving])
+            plan.drain(drained, available)
         else:
             plan.balance()
         return plan
@@ -166,73 +172,55 @@ async def move_partitions(visitor: Visitor, form: Mapping[str, str], limits: Mov
         reason = f'replicas must look like {{"orders": {{"0": [1, 2]}}}}, or null to cancel a move: {error}'
         raise HttpError(HTTPStatus.BAD_REQUEST, reason) from None
     throttle = whole_number(form, "throttle")
-    topics = [
-        ReassignableTopic(
-            name=name,
-            partitions=[ReassignablePartition(partition_index=each, replicas=nodes) for each, nodes in moves.items()],
-        )
-        for name, moves in wanted.items()
+    image = visitor.view.whole(ALTER_CLUSTER)
+    named = {(topic, index): after for topic, partitions in wanted.items() for index, after in partitions.items()}
+    # The controller refuses the move of an unknown partition.
+    moves = [
+        Move(*key, present.replicas if (present := image.partition(*key)) else (), after)
+        for key, after in named.items()
+        if after is not None
     ]
-    request = AlterPartitionReassignmentsRequest(
-        topics=topics, timeout_ms=TIMEOUT_MS, allow_replication_factor_change=not is_checked(form, "keep_number")
-    )
-    moves = _new_moves(visitor.view.whole(ALTER_CLUSTER), wanted)
     if is_from_page(form) and moves:
         if all(list(each.before) == each.after for each in moves):
             raise Unchanged("the replicas are there already")
-        confirm(form, move_effect(visitor, MovePlan(moves, len(moves))))
-    if throttle:
+        confirm(form, await move_effect(visitor, MovePlan(moves, len(moves))))
+    keep_number = is_checked(form, "keep_number")
+
+    def work(client: Client) -> None:
         try:
-            # Set the limit before the moves start, so that no node copies faster at first.
-            await limits.set(visitor, moves, throttle)
-            response = await visitor.call(request)
+            if moves:
+                operations.plan_moves(client, moves).apply(client, limits.throttle, throttle, keep_number=keep_number)
         finally:
-            limits.remove_at_the_end(visitor)
-    else:
-        response = await visitor.call(request)
-    answers = [(topic.name, partition) for topic in response.responses for partition in topic.partitions]
-    refused = [(name, partition) for name, partition in answers if partition.error_code]
-    if refused:
-        name, first = refused[0]
-        refused_with = refusal(first.error_code, first.error_message)
-        reason = f"partition {first.partition_index} of {name} stays as it is: {refused_with}"
-        if len(answers) > 1:
-            reason += f". This is so for {len(refused)} of {len(answers)} partitions"
-        raise HttpError(refused_with.status, reason)
+            operations.cancel_moves(client, [key for key, after in named.items() if after is None])
+
+    await limits.run(visitor, work)
 
 
-def _new_moves(image: MetadataImage, wanted: Mapping[str, Mapping[int, list[int] | None]]) -> list[Move]:
-    """The moves in `wanted`, without cancellations and without unknown partitions, which the request will refuse."""
-    moves = []
-    for topic, partitions in wanted.items():
-        for partition, after in partitions.items():
-            present = image.partition(topic, partition)
-            if present is not None and after is not None:
-                moves.append(Move(topic, partition, present.replicas, after))
-    return moves
+async def change_limit(
+    visitor: Visitor, form: Mapping[str, str], limits: MoveLimits, slices: Slices, warn: Callable[[str], None]
+) -> None:
+    """Change the limit of the running moves to the field `throttle`. Empty means no limit. Raises HttpError.
 
-
-async def change_limit(visitor: Visitor, form: Mapping[str, str], limits: MoveLimits, slices: Slices) -> None:
-    """Change the limit of the running moves to the field `throttle`. Empty means no limit. Raises HttpError."""
+    A throttle that belongs to no move is only removed for a person who has confirmed that."""
     throttle = whole_number(form, "throttle")
     image = visitor.view.whole(ALTER_CLUSTER)
+    visitor.require(ALTER_CLUSTER_SETTINGS)
     moving = await slices.run(moving_partitions(image))
     if is_from_page(form) and throttle == present_limit(image, moving):
         raise Unchanged("the moves have this speed already")
-    if not throttle:
-        settings = await slices.run(throttles_of(image, moving))
-        topics = sorted({name for kind, name, _ in settings if kind is ResourceType.TOPIC})
-        if is_from_page(form) and topics and not moving:
-            losses = [f"These topics lose their lists of throttled replicas, also their own: {name_some(topics)}."]
-            confirm(form, Effect(title="Remove the limit", button="Remove", losses=losses))
-        await limits.remove(visitor, settings)
-        return
-    if not moving:
+    if throttle and not moving:
         raise HttpError(HTTPStatus.CONFLICT, "no partition is moving, so there is nothing to limit")
-    try:
-        await limits.set(visitor, moving, throttle)
-    finally:
-        limits.remove_at_the_end(visitor)
+    if throttle or image.move_throttles or limits.throttle.claims:
+        await limits.run(visitor, lambda client: limits.throttle.change(client, moving, throttle))
+    elif settings := await slices.run(throttles_of(image, moving)):
+        if not is_from_page(form):
+            warn(f"The throttle of {owners_of(settings)} stays, because it is not known to be a move's.")
+            return
+        losses = [
+            f"The throttle of {owners_of(settings)} is removed. It may be an operator's own, and does not return."
+        ]
+        confirm(form, Effect(title="Remove the limit", button="Remove", losses=losses))
+        await run_operation(visitor, lambda client: remove_throttles(client, settings))
 
 
 def moves_page(view: RunningMoves, *, can_change: bool) -> Html:
@@ -255,6 +243,8 @@ def moves_page(view: RunningMoves, *, can_change: bool) -> Html:
     else:
         content = element("p", "No partition is moving.", class_="empty")
     rest = f"The first {len(rows)} of {view.found:,} partitions." if view.found > len(rows) else None
+    nodes = [(str(node), f"Node {node}") for node in view.nodes]
+    nodes += [(str(node), f"Node {node} (not available)") for node in view.stopped_nodes]
     forms = (
         element("h2", "Move more"),
         element(
@@ -268,7 +258,7 @@ def moves_page(view: RunningMoves, *, can_change: bool) -> Html:
         ),
         element(
             "form",
-            labelled("Node", select("drain", [(str(node), f"Node {node}") for node in view.nodes], "")),
+            labelled("Node", select("drain", nodes, "")),
             element("button", "Move everything away from it"),
             action="/moves/plan",
             class_="bar",
@@ -279,9 +269,14 @@ def moves_page(view: RunningMoves, *, can_change: bool) -> Html:
         element("p", element("a", "Overview", href="/"), class_="path"),
         element("h1", "Moving partitions"),
         element(
-            "div", content, element("p", rest, class_="quiet") if rest else None, id="live", data_refresh=REFRESH_S
+            "div",
+            content,
+            element("p", rest, class_="quiet") if rest else None,
+            _limit_text(view),
+            *((_limit_form(view), *forms) if can_change else ()),
+            id="live",
+            data_refresh=REFRESH_S,
         ),
-        *((_limit_form(view), *forms) if can_change else ()),
         section="",
     )
 
@@ -292,10 +287,16 @@ def _limit_form(view: RunningMoves) -> Html | None:
         return form(
             "/moves/limit", _speed_field(view.throttle), button="Set", present={"throttle": str(view.throttle or "")}
         )
+    return None if view.throttle is None else button("Remove the limit", "/moves/limit")
+
+
+def _limit_text(view: RunningMoves) -> Html | None:
     if view.throttle is None:
         return None
-    text = f"Replicas that catch up can be limited to {size(view.throttle)} per second, although nothing moves."
-    return element("div", element("p", text), button("Remove the limit", "/moves/limit"), class_="empty")
+    limit = f"{size(view.throttle)} per second"
+    if view.moving:
+        return element("p", f"Each node copies up to {limit}.")
+    return element("p", f"Replicas that catch up can be limited to {limit}, although nothing moves.")
 
 
 def _speed_field(chosen: int | None) -> Html:
@@ -330,7 +331,7 @@ def plan_page(plan: MovePlan, effect: Effect) -> Html:
     return preview_page(effect, "/moves" if moves else None, fields, "/moves", speed)
 
 
-def move_effect(visitor: Visitor, plan: MovePlan) -> Effect:
+async def move_effect(visitor: Visitor, plan: MovePlan) -> Effect:
     moves = plan.moves
     known = [each.bytes for each in moves if each.bytes is not None]
     copied = at_least(sum(known), is_complete=len(known) == len(moves), text=size)
@@ -339,14 +340,11 @@ def move_effect(visitor: Visitor, plan: MovePlan) -> Effect:
         counts.append(
             f"These are the first {len(moves)} of {plan.total:,} moves. Make another plan when they are complete."
         )
-    shrinking: dict[str, list[Move]] = {}
-    for each in moves[:MOVES_MAX]:
-        if len(each.after) < len(each.before):
-            shrinking.setdefault(each.topic, []).append(each)
+    planned = await run_operation(visitor, lambda client: operations.plan_moves(client, moves))
     return Effect(
-        title="New moves",
+        title=planned.title,
         button=f"Change {count_text(len(moves), 'partition')}",
-        losses=[_replica_loss(visitor, topic, shrinking[topic]) for topic in sorted(shrinking)],
+        losses=planned.losses,
         basis=sorted((each.topic, each.partition, each.before, each.after) for each in moves),
         counts=counts,
         notes=plan.notes,
@@ -354,22 +352,6 @@ def move_effect(visitor: Visitor, plan: MovePlan) -> Effect:
         if moves
         else None,
     )
-
-
-def _replica_loss(visitor: Visitor, topic: str, moves: Sequence[Move]) -> str:
-    lost, left = sum(len(each.before) - len(each.after) for each in moves), min(len(each.after) for each in moves)
-    partitions = count_text(len(moves), "partition")
-    loss = f"{topic} loses {count_text(lost, 'replica')} in {partitions}, and keeps {left} of each."
-    if left == 1:
-        loss += " If that disk fails, the messages are lost."
-    settings = visitor.view.topic_settings(topic)
-    minimum = (
-        next(int(each.value or 1) for each, _ in settings.with_defaults() if each.name == MIN_ISR) if settings else 1
-    )
-    if minimum >= max(2, left):
-        result = "is acknowledged with fewer copies" if left < minimum else "is refused while one node is away"
-        loss += f" Its {MIN_ISR} is {minimum}, so a message with acks=all {result}."
-    return loss
 
 
 def _planned_row(move: Move) -> Sequence[object]:

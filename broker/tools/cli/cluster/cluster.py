@@ -10,13 +10,12 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import ClientError, check
+from millstream.broker.client.errors import ClientError
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import Json, NodeId, parse_settings
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say, show, show_json, show_rows, warn
 from millstream.protocol import ApiKey
-from millstream.protocol.messages.controller import UnregisterBrokerRequest, UnregisterBrokerResponse
 
 if TYPE_CHECKING:
     from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
@@ -165,35 +164,17 @@ def unregister(
     Example:
       millstream cluster unregister 3
     """
-    from millstream.broker.tools.cli.cluster.findings import fenced_brokers
-    from millstream.broker.topic_names import name_partitions
+    from millstream.broker.operations.moves import plan_unregistration
 
-    available, fenced = client.brokers(), fenced_brokers(client)
-    if node in available and node not in fenced:
-        raise ClientError(f"node {node} is running, and would join the cluster again: stop it first")
-    replicas = {
-        f"{topic.name}-{partition.partition_index}": partition.replica_nodes
-        for topic in client.topics(None)
-        for partition in topic.partitions
-        if node in partition.replica_nodes
-    }
-    registered = {*available, *fenced} - {node}
-    if lost := [name for name, nodes in replicas.items() if registered.isdisjoint(nodes)]:
-        problem = (
-            f"node {node} has the only replica of {name_partitions(lost)}. To keep the records, start it with its data "
-            "directory again, and drain it"
-        )
+    plan = plan_unregistration(client, node)
+    for loss in plan.losses:
         if not (accept_loss or current_tool()):
-            raise ClientError(f"{problem}. To remove it anyway, add --accept-loss")
-        warn(problem)
-    response = client.send_to_any(UnregisterBrokerRequest(broker_id=node), UnregisterBrokerResponse)
-    check(response.error_code, response.error_message, about=f"node {node}")
+            raise ClientError(f"{loss}. To remove it anyway, add --accept-loss")
+        warn(loss)
+    plan.apply(client)
     say(f"Node {node} was removed from the cluster.")
-    if reduced := [name for name, nodes in replicas.items() if not registered.isdisjoint(nodes)]:
-        warn(
-            f"a replica is missing of {name_partitions(reduced)}. "
-            f"`millstream partitions drain {node} --execute` replaces it"
-        )
+    for note in plan.notes:
+        warn(note)
 
 
 @app.command("start")

@@ -13,7 +13,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import TimedOut
 from millstream.broker.client.quorum import describe_quorum
-from millstream.broker.client.reassignments import running_moves
+from millstream.broker.client.reassignments import FENCED_BROKERS_MIN_VERSION, running_moves
 from millstream.broker.client.releases import features_of_reachable, known_releases
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
@@ -25,7 +25,6 @@ from millstream.protocol import ApiKey, KafkaError
 from millstream.protocol.messages.cluster import DescribeClusterRequest, DescribeClusterResponse
 from millstream.protocol.messages.metadata import MetadataResponse
 
-FENCED_BROKERS_MIN_VERSION = 2
 MIN_ISR = "min.insync.replicas"
 
 
@@ -107,12 +106,7 @@ def _upgrade_notes(client: Client, metadata: MetadataResponse, findings: Sequenc
     return [note] if note else []
 
 
-def fenced_brokers(client: Client) -> set[int]:
-    """Registered brokers that do not serve clients. Before Kafka 4.0, only those with replicas can be found."""
-    return _fenced(_describe_cluster(client, health=False))
-
-
-def _describe_cluster(client: Client, *, health: bool = True) -> DescribeClusterResponse | None:
+def _describe_cluster(client: Client) -> DescribeClusterResponse | None:
     """Describe the cluster, including its fenced brokers.
 
     Returns None if the broker is older than Kafka 4.0, which does not list fenced brokers."""
@@ -120,8 +114,7 @@ def _describe_cluster(client: Client, *, health: bool = True) -> DescribeCluster
     if not low <= FENCED_BROKERS_MIN_VERSION <= high:
         return None
     request = DescribeClusterRequest(include_fenced_brokers=True)
-    if health:
-        request.unknown_tagged_fields = [(HEALTH_TAG, ALL)]
+    request.unknown_tagged_fields = [(HEALTH_TAG, ALL)]
     return client.send_to_any(request, DescribeClusterResponse)
 
 

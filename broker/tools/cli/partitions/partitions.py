@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import asdict
 from typing import Annotated
 
@@ -10,11 +9,17 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.moves import Move
-from millstream.broker.client.offsets import end_offsets, epoch_end, replica_ends
-from millstream.broker.client.partition_plans import Plan
-from millstream.broker.client.reassignments import elect_leaders, running_moves
-from millstream.broker.operations.rewinding import rewind_positions
+from millstream.broker.client.reassignments import fenced_brokers, running_moves
+from millstream.broker.operations.elections import plan_election
+from millstream.broker.operations.moves import (
+    available_nodes,
+    cancel_moves,
+    hidden_partitions,
+    moves_of,
+    new_placement,
+    plan_moves,
+)
+from millstream.broker.operations.placement import Move, Placement
 from millstream.broker.text import size_text
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import (
@@ -39,20 +44,9 @@ from millstream.broker.tools.cli.output import (
 )
 from millstream.broker.tools.cli.partitions import checks as partition_checks
 from millstream.broker.tools.cli.partitions import reassignments
-from millstream.broker.tools.cli.partitions.moves import (
-    available_nodes,
-    cancel_moves,
-    hidden_partitions,
-    make_moves,
-    moves_of,
-    new_plan,
-    wait_for_moves,
-)
-from millstream.broker.topic_names import is_internal, name_partitions
-from millstream.protocol import ErrorCode, KafkaError, TopicPartition
-
-# The end offset of each running replica, by partition and node id.
-ReplicaEnds = dict[TopicPartition, dict[int, int]]
+from millstream.broker.tools.cli.partitions.moves import end_throttle, new_throttle, wait_for_moves
+from millstream.broker.tools.cli.plans import ask_at_terminal, say_effect
+from millstream.broker.topic_names import name_partitions
 
 app = typer.Typer(
     cls=KafkaGroup,
@@ -83,9 +77,10 @@ def balance(client: Client, execute: Execute = False, throttle: Throttle = None,
       millstream partitions balance
       millstream partitions balance --execute --throttle 50000000
     """
-    plan = new_plan(client)
+    plan = new_placement(client)
     plan.balance()
-    _run(client, plan, wanted=execute, throttle=throttle, as_json=as_json)
+    moves = _show_and_make(client, plan, wanted=execute, throttle=throttle, as_json=as_json)
+    _summarize(moves, wanted=execute, as_json=as_json)
 
 
 @app.command("drain")
@@ -106,9 +101,7 @@ def drain(
       millstream partitions drain 3
       millstream partitions drain 3 --execute
     """
-    from millstream.broker.tools.cli.cluster.findings import fenced_brokers
-
-    plan = new_plan(client)
+    plan = new_placement(client)
     available = client.brokers()
     leaving = plan.nodes_with(node)
     if node not in available:
@@ -119,9 +112,9 @@ def drain(
         say(f"Node {node} shares its machine with {' and '.join(map(str, sorted(others)))}, which are drained as well.")
     moves: list[Move] = []
     for _ in range(DRAIN_ROUNDS_MAX):
-        plan.place(plan.partitions_on(leaving), [one for one in client.brokers() if one not in leaving])
+        plan.drain(node, client.brokers())
         moves += _show_and_make(client, plan, wanted=execute, throttle=throttle, as_json=as_json)
-        if not execute or not (plan := new_plan(client)).partitions_on(leaving):
+        if not execute or not (plan := new_placement(client)).partitions_on(leaving):
             break
         say(f"Node {node} has received {counted(len(plan.partitions_on(leaving)), 'partition')} meanwhile.")
     else:
@@ -147,6 +140,7 @@ def move(
     ] = None,
     execute: Execute = False,
     throttle: Throttle = None,
+    yes: Yes = False,
     as_json: Json = False,
 ) -> None:
     """Move partitions to certain nodes, or change their number of replicas.
@@ -161,24 +155,28 @@ def move(
     if to is None and replicas is None:
         raise typer.BadParameter("give --to, --replicas or both")
     nodes = available_nodes(client, None if to is None else parse_nodes(to))
-    plan = new_plan(client)
+    plan = new_placement(client)
     plan.place(named_partitions(client, partitions), nodes, replica_count=replicas)
-    _run(client, plan, wanted=execute, throttle=throttle, as_json=as_json)
+    moves = _show_and_make(client, plan, wanted=execute, throttle=throttle, as_json=as_json, yes=yes)
+    _summarize(moves, wanted=execute, as_json=as_json)
 
 
-def _run(client: Client, plan: Plan, *, wanted: bool, throttle: int | None, as_json: bool) -> None:
-    moves = _show_and_make(client, plan, wanted=wanted, throttle=throttle, as_json=as_json)
-    _summarize(moves, wanted=wanted, as_json=as_json)
-
-
-def _show_and_make(client: Client, plan: Plan, *, wanted: bool, throttle: int | None, as_json: bool) -> list[Move]:
+def _show_and_make(
+    client: Client, plan: Placement, *, wanted: bool, throttle: int | None, as_json: bool, yes: bool = False
+) -> list[Move]:
     """Show the moves of the plan. If `wanted`, also make them."""
     moves = moves_of(client, plan)
     if not as_json:
         columns = {"topic": "TOPIC", "partition": "PARTITION", "before": "BEFORE", "after": "AFTER", "bytes": "BYTES"}
         show_rows([asdict(move) for move in moves], columns=columns, as_json=False, empty="No partition has to move.")
+    planned, limit = plan_moves(client, moves), new_throttle()
+    ask_at_terminal(planned, yes=yes or not wanted)
     if moves and wanted:
-        make_moves(client, moves, throttle=throttle)
+        planned.apply(client, limit, throttle)
+        wait_for_moves(client)
+        limit.end(client)
+        planned.elect_leaders(client)
+        planned.check_arrival(client)
     return moves
 
 
@@ -194,7 +192,7 @@ def _summarize(moves: list[Move], *, wanted: bool, as_json: bool) -> None:
 
 @app.command("progress")
 def progress(client: Client) -> None:
-    """Wait until no partition is moving, and then remove the throttle.
+    """Wait until no partition is moving.
 
     Needed only if the command that started the moves was interrupted.
 
@@ -206,6 +204,7 @@ def progress(client: Client) -> None:
     if moving:
         say(f"{counted(len(moving), 'partition')} moving: {', '.join(partition_names(sorted(moving)))}.")
     wait_for_moves(client)
+    end_throttle(client)
     say("No partition is moving.")
 
 
@@ -224,7 +223,13 @@ def cancel(client: Client, partitions: Partitions = None, as_json: Json = False)
     Example:
       millstream partitions cancel
     """
-    cancelled = partition_names(cancel_moves(client, named_partitions(client, partitions) if partitions else None))
+    moving = running_moves(client)
+    named = set(named_partitions(client, partitions) if partitions else moving)
+    chosen = [key for key in moving if key in named]
+    cancel_moves(client, chosen)
+    if len(chosen) == len(moving):
+        end_throttle(client)
+    cancelled = partition_names(chosen)
     nothing = "None of these partitions is moving." if partitions else "No partition is moving."
     show_result(
         {"cancelled": cancelled}, f"Cancelled: {', '.join(cancelled)}." if cancelled else nothing, as_json=as_json
@@ -256,84 +261,22 @@ def elect(
       millstream partitions elect-leaders
       millstream partitions elect-leaders orders:0 --unclean
     """
-    wanted = named_partitions(client, partitions) if partitions else None
-    ends: ReplicaEnds = {}
-    if unclean:
-        wanted = _without_leader(client, wanted)
-        ends = _ends_of_replicas(client, wanted)
-        _say_losses(ends)
-        if wanted and not yes:
-            _confirm(wanted)
-    elected, failures = elect_leaders(client, wanted, unclean=unclean) if wanted != [] else ([], [])
+    plan = plan_election(client, named_partitions(client, partitions) if partitions else None, unclean=unclean)
+    say_effect(plan)
+    if plan.losses and not yes:
+        say(
+            f"These partitions have no leader: {', '.join(partition_names(plan.ends))}. The elected replicas may lack "
+            "acknowledged records, which are then lost permanently. If you can start a missing node again, do that "
+            "instead."
+        )
+        confirm(partition_checks.CONFIRMATION, otherwise="no leader was elected")
+    elected, failures = plan.apply(client)
     if as_json:
         show_json({"elected": partition_names(elected), "failed": [str(failure) for failure in failures]})
     elif elected:
         say(f"New leaders: {', '.join(partition_names(elected))}.")
     elif not failures:
         say("No partition needed another leader.")
-    if unclean and not imitated_tool():
-        _rewind_groups(client, {one: ends[one] for one in elected if not is_internal(one[0])})
-    raise_all(failures)
-
-
-def _without_leader(client: Client, wanted: list[TopicPartition] | None) -> list[TopicPartition]:
-    leaderless = [
-        (topic.name or "", partition.partition_index)
-        for topic in client.topics(None)
-        for partition in topic.partitions
-        if partition.leader_id < 0
-    ]
-    return sorted(key for key in leaderless if wanted is None or key in wanted)
-
-
-def _ends_of_replicas(client: Client, partitions: list[TopicPartition]) -> ReplicaEnds:
-    ends: ReplicaEnds = {one: {} for one in partitions}
-    for node_id in sorted(client.brokers()) if partitions else ():
-        with suppress(ClientError):
-            for one, end in replica_ends(client, node_id, partitions).items():
-                ends[one][node_id] = end
-    return ends
-
-
-def _say_losses(ends: ReplicaEnds) -> None:
-    """Say where the running replicas end. Only the missing ones know how many records came after that."""
-    for name, of_nodes in zip(partition_names(ends), ends.values(), strict=True):
-        found = [f"from offset {end} on if node {node_id} leads" for node_id, end in of_nodes.items()]
-        if found:
-            say(f"{name} loses any records {', or '.join(found)}.")
-        else:
-            say(f"{name} may lose all records that are not in an object store: no running replica reports any.")
-
-
-def _rewind_groups(client: Client, ends: ReplicaEnds) -> None:
-    """New records get the offsets of the lost ones, and a group that has read those would skip the new ones."""
-
-    def ends_of_leaders() -> dict[TopicPartition, int]:
-        topics = client.topics(sorted({topic for topic, _ in ends}))
-        found = {(topic.name, each.partition_index): each for topic in topics for each in topic.partitions}
-        if any(found[one].leader_id < 0 for one in ends):
-            raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE)
-        known = {one: ends[one][found[one].leader_id] for one in ends if found[one].leader_id in ends[one]}
-        for one in ends.keys() - known.keys():
-            # Waiting producers write at once, so ask where the log ended before the election.
-            if (end := epoch_end(client, one, found[one].leader_epoch - 1)[1]) >= 0:
-                known[one] = end
-        return known | end_offsets(client, ends.keys() - known.keys())
-
-    try:
-        rewound = rewind_positions(client, client.retry(ends_of_leaders)) if ends else []
-    except (ClientError, KafkaError) as error:
-        raise ClientError(
-            f"the leaders were elected, but groups may skip new records: {error}. Before producers continue, run "
-            "`millstream groups reset-offsets --all-groups --all-topics --beyond-end --execute`"
-        ) from None
-    for group, (topic, index), former, end in rewound:
+    for group, (topic, index), former, end in () if imitated_tool() else plan.rewind_groups(client, elected):
         say(f"Group {group} goes back from offset {former} to {end} in {topic}-{index}.")
-
-
-def _confirm(partitions: list[TopicPartition]) -> None:
-    say(
-        f"These partitions have no leader: {', '.join(partition_names(partitions))}. The elected replicas may lack "
-        "acknowledged records, which are then lost permanently. If you can start a missing node again, do that instead."
-    )
-    confirm(partition_checks.CONFIRMATION, otherwise="no leader was elected")
+    raise_all(failures)

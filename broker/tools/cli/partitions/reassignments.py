@@ -15,12 +15,14 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.moves import Move
 from millstream.broker.client.reassignments import check_directories, reassignments, running_moves
-from millstream.broker.tools.cli.options import Throttle, parse_nodes
-from millstream.broker.tools.cli.output import partition_names, show
-from millstream.broker.tools.cli.partitions.moves import available_nodes, clear_throttle, new_plan, start_moves
+from millstream.broker.operations.moves import available_nodes, new_placement, plan_moves
+from millstream.broker.operations.placement import Move
+from millstream.broker.tools.cli.options import Throttle, Yes, parse_nodes
+from millstream.broker.tools.cli.output import partition_names, show, warn
+from millstream.broker.tools.cli.partitions.moves import end_throttle, new_throttle
 from millstream.broker.tools.cli.partitions.reassignment_files import read_directories, read_replicas, replicas_as_json
+from millstream.broker.tools.cli.plans import ask_at_terminal
 from millstream.protocol import TopicPartition
 
 PlanFile = Annotated[str, typer.Argument(metavar="PLAN.json", help="A file from `plan` or kafka-reassign-partitions.")]
@@ -40,7 +42,7 @@ def plan(
     """
     nodes = available_nodes(client, parse_nodes(to))
     client.topics(topics)  # fails if one does not exist
-    wanted = new_plan(client, topics=topics, nodes=nodes)
+    wanted = new_placement(client, topics=topics, nodes=nodes)
     wanted.place(wanted.before, nodes)
     wanted.balance()
     after = replicas_as_json({**wanted.before, **wanted.changes()})
@@ -61,8 +63,9 @@ def apply(
             "--additional", help="Start even if partitions are moving already. This can change their throttle."
         ),
     ] = False,
+    yes: Yes = False,
 ) -> None:
-    """Start to move partitions as described in a file. `status` shows the progress, and removes the throttle.
+    """Start to move partitions as described in a file. `status` shows the progress.
 
     \b
     Example:
@@ -85,13 +88,20 @@ def apply(
         Move(*key, [node for node in present[key] if node not in moving.get(key, ())], after)
         for key, after in wanted.items()
     ]
-    start_moves(client, moves, throttle=throttle)
+    planned, limit = plan_moves(client, moves), new_throttle()
+    if not limit.as_kafkas_tool:
+        ask_at_terminal(planned, yes=yes)
+    planned.apply(client, limit, throttle)
     if throttle is not None:
-        command = shlex.join(["millstream", "partitions", "status", file])
-        show(
-            f"Warning: You must run `{command}` periodically, until the reassignment completes, to ensure the throttle "
-            "is removed."
-        )
+        if limit.as_kafkas_tool:
+            show(
+                "Warning: You must run --verify periodically, until the reassignment completes, to ensure the throttle "
+                "is removed."
+            )
+        elif limit.claims:
+            warn("this cluster does not end the throttle. After the moves, remove it with `millstream configs alter`")
+        else:
+            show(f"The throttle ends with the moves. `millstream partitions status {shlex.quote(file)}` shows them.")
         show(f"The inter-broker throttle limit was set to {throttle} B/s")
     show(f"Successfully started partition reassignment{'s' if len(wanted) > 1 else ''} for {_names(sorted(wanted))}")
 
@@ -100,10 +110,10 @@ def status(
     client: Client,
     file: PlanFile,
     preserve_throttles: Annotated[
-        bool, typer.Option("--preserve-throttles", help="Keep the throttle when all partitions have arrived.")
+        bool, typer.Option("--preserve-throttles", help="As kafka-reassign-partitions: do not remove all throttles.")
     ] = False,
 ) -> None:
-    """Show whether partitions have moved as described in a file. If nothing is moving, also remove the throttle.
+    """Show whether partitions have moved as described in a file.
 
     \b
     Example:
@@ -113,7 +123,7 @@ def status(
     moving = running_moves(client)
     present = _replicas(client, wanted)
     if not moving and not preserve_throttles:
-        clear_throttle(client)
+        end_throttle(client)
     show("Status of partition reassignment:")
     for key, after in sorted(wanted.items()):
         replicas = present.get(key, [])

@@ -313,7 +313,7 @@ def test_group_gets_all_new_records_of_a_lost_directory_although_a_producer_was_
             node.write("orders", "cde")
             return result
 
-        monkeypatch.setattr("millstream.broker.tools.cli.partitions.partitions.elect_leaders", elect_and_write)
+        monkeypatch.setattr("millstream.broker.operations.elections.elect_leaders", elect_and_write)
         message("partitions", "elect-leaders", "orders:0", "--unclean", "--yes", "-b", node.bootstrap)
 
         assert committed_offsets(node.client, "billing") == {ORDERS: 0}

@@ -31,8 +31,8 @@ def test_replicas_move_as_the_preview_says(cluster: millstream.Cluster, console:
     # An old preview does not take replicas away, and one partition does not hide the others.
     stale = json.dumps({"missing": {"0": [1]}, "moved": {"0": [1], "1": [3, 2]}})
     refused = console.refusal("/moves", {"replicas": stale, "keep_number": "true"})[1]
-    assert "partition 0 of missing stays as it is" in refused
-    assert "2 of 3 partitions" in refused
+    assert "missing-0" in refused
+    assert "1 of the 3 changes" in refused
     assert console.change("/moves", replicas=json.dumps({"moved": {"0": [2]}}), keep_number="false") == "/moves"
     while console.view("/moves")["moving"]:
         pause()

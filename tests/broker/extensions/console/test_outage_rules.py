@@ -11,7 +11,6 @@ from support.waiting import wait_until
 
 from millstream.broker.client.offsets import commit_offsets, committed_offsets, end_offsets
 from millstream.broker.client.share_groups import set_start_offsets
-from millstream.broker.extensions.console.cluster import move_limits
 from millstream.broker.extensions.console.cluster.move_progress import Remainder
 
 CANCELLED = json.dumps({"split": {1: None}})
@@ -73,7 +72,7 @@ def test_deletion_names_the_topic_that_refuses_it(node, console):
 
 def test_move_drops_a_replica_only_when_the_number_may_change(node, console):
     fewer = json.dumps({"shared": {0: [1]}})
-    assert "stays as it is" in console.refusal("/moves", {"replicas": fewer, "keep_number": "true"})[1]
+    assert "replication factor" in console.refusal("/moves", {"replicas": fewer, "keep_number": "true"})[1]
     assert replicas(node, "shared") == [1, 2]
 
     console.change("/moves", replicas=fewer, keep_number="false")
@@ -87,46 +86,9 @@ def test_preview_keeps_the_number_of_replicas_and_waits_for_running_moves(consol
 
     _, reason = console.refusal("/moves", {"replicas": json.dumps({"split": {1: [1], 9: [1]}})})
 
-    assert "1 of 2 partitions" in reason
+    assert "1 of the 2 changes" in reason
     assert console.refusal(preview)[0] == 409
     console.change("/moves", replicas=CANCELLED)
-
-
-def throttles(node):
-    """The values of all settings that throttle replication."""
-    settings = node.services.metadata.image.configs.values()
-    return {value for each in settings for name, value in each.items() if "throttled" in name}
-
-
-@pytest.mark.parametrize("is_set_later", [False, True])
-def test_throttle_ends_with_its_move_so_that_replicas_can_catch_up(node, console, monkeypatch, is_set_later):
-    monkeypatch.setattr(move_limits, "INTERVAL_S", 0.001)
-    console.change("/moves", replicas=json.dumps({"split": {1: [1]}}), throttle="" if is_set_later else 1000)
-    if is_set_later:
-        console.change("/moves/limit", throttle=1000)
-    assert console.view("/moves")["throttle"] == 1000
-    assert throttles(node) == {"1000", "1:1", "1:2"}
-
-    console.change("/moves", replicas=CANCELLED)
-
-    wait_until(lambda: not throttles(node))
-    assert "nothing to limit" in console.refusal("/moves/limit", {"throttle": 1000})[1]
-
-
-def test_throttle_of_a_move_leaves_other_throttles_as_they_were(node, console, monkeypatch):
-    monkeypatch.setattr(move_limits, "INTERVAL_S", 0.001)
-    own = {"/topics/shared": ("replicas", "*"), "/topics/split": ("replicas", "0:1"), "/nodes/1": ("rate", "77")}
-    for path, (name, value) in own.items():
-        console.change(f"{path}/settings", name=f"leader.replication.throttled.{name}", value=value)
-    console.change("/moves", replicas=json.dumps({"split": {1: [1]}}), throttle=1000)
-    assert "0:1,1:2" in throttles(node)
-
-    console.change("/moves", replicas=CANCELLED)
-
-    wait_until(lambda: throttles(node) == {"*", "0:1", "77"})
-    shown = console.submit("/moves/limit")
-    assert "also their own: shared, split." in shown.text
-    assert (shown.confirm(), throttles(node)) == (CHANGED, set())
 
 
 def test_move_without_its_source_is_stalled(console):

@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.moves import Move
+from millstream.broker.operations.placement import Move
 from millstream.broker.platform.data_directory import DiskSpace
 from millstream.broker.tools.cli.process_moves import SharedDisk, spread, without_nodes
 

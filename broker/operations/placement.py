@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from types import MappingProxyType
 
 from millstream.broker.client.errors import ClientError
@@ -15,7 +16,32 @@ from millstream.protocol import TopicPartition
 Assignments = Mapping[TopicPartition, Sequence[int]]
 
 
-class Plan:
+@dataclass(frozen=True, slots=True)
+class Move:
+    """The move of one partition to other replicas.
+
+    `bytes` is how much is copied over the network, or None if the partition's size is unknown."""
+
+    topic: str
+    partition: int
+    before: Sequence[int]
+    after: Sequence[int]
+    bytes: int | None = None
+
+    @property
+    def added(self) -> list[int]:
+        return [node for node in self.after if node not in self.before]
+
+
+def moves_to(after: Assignments, before: Assignments, sizes: Mapping[TopicPartition, int]) -> list[Move]:
+    """One move for each partition in `after`. `sizes` has the bytes of one replica of each partition."""
+    return [
+        Move(*key, before[key], replicas, sizes[key] * len({*replicas} - {*before[key]}) if key in sizes else None)
+        for key, replicas in after.items()
+    ]
+
+
+class Placement:
     """The current replica assignment of all partitions, and the planned changes to it.
 
     `racks` maps each node that may get new replicas to its rack. `machines` maps nodes that share a machine to that
@@ -66,6 +92,11 @@ class Plan:
             while len(replicas) < count:
                 replicas.append(self._choose(replicas, nodes))
             self._set(key, replicas)
+
+    def drain(self, node: int, nodes: Iterable[int]) -> None:
+        """Move all replicas of a node's machine to the other `nodes`."""
+        leaving = self.nodes_with(node)
+        self.place(self.partitions_on(leaving), [each for each in nodes if each not in leaving])
 
     def balance(self) -> None:
         """Spread the replicas evenly over all nodes with as few moves as possible, and then the preferred leaders."""

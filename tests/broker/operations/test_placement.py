@@ -9,12 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.partition_plans import Assignments, Plan
+from millstream.broker.operations.placement import Assignments, Placement
 
 NO_RACKS = {1: None, 2: None, 3: None, 4: None}
 
 
-def after(before: Assignments, plan: Plan) -> Assignments:
+def after(before: Assignments, plan: Placement) -> Assignments:
     return {**before, **plan.changes()}
 
 
@@ -24,7 +24,7 @@ def counts(assignments: Assignments) -> Counter[int]:
 
 def test_new_node_gets_its_share_and_each_topic_is_spread() -> None:
     before = {(topic, index): [1, 2, 3] for topic in ("a", "b") for index in range(4)}
-    plan = Plan(before, NO_RACKS)
+    plan = Placement(before, NO_RACKS)
     plan.balance()
 
     balanced = after(before, plan)
@@ -35,32 +35,32 @@ def test_new_node_gets_its_share_and_each_topic_is_spread() -> None:
 
 
 def test_balanced_partitions_do_not_move() -> None:
-    plan = Plan({("a", 0): [1, 2], ("a", 1): [2, 3], ("a", 2): [3, 1]}, {1: None, 2: None, 3: None})
+    plan = Placement({("a", 0): [1, 2], ("a", 1): [2, 3], ("a", 2): [3, 1]}, {1: None, 2: None, 3: None})
     plan.balance()
     assert plan.changes() == {}
 
 
 def test_replacement_takes_the_place_of_the_drained_replica() -> None:
-    plan = Plan({("a", 0): [1, 2], ("a", 1): [2, 3]}, NO_RACKS)
+    plan = Placement({("a", 0): [1, 2], ("a", 1): [2, 3]}, NO_RACKS)
     plan.place([("a", 0), ("a", 1)], {1, 3, 4})
     assert plan.changes() == {("a", 0): [1, 4], ("a", 1): [4, 3]}
 
 
 def test_number_of_replicas_is_raised_and_lowered() -> None:
-    plan = Plan({("a", 0): [1], ("b", 0): [1, 2, 3]}, NO_RACKS)
+    plan = Placement({("a", 0): [1], ("b", 0): [1, 2, 3]}, NO_RACKS)
     plan.place([("a", 0)], NO_RACKS, replica_count=3)
     plan.place([("b", 0)], NO_RACKS, replica_count=1)
     assert plan.changes() == {("a", 0): [1, 4, 2], ("b", 0): [1]}
 
 
 def test_new_replica_goes_to_a_rack_without_one() -> None:
-    plan = Plan({("a", 0): [1, 2]}, {1: "x", 3: "x", 4: "y"})
+    plan = Placement({("a", 0): [1, 2]}, {1: "x", 3: "x", 4: "y"})
     plan.place([("a", 0)], {1, 3, 4})
     assert plan.changes() == {("a", 0): [1, 4]}
 
 
 def test_too_few_nodes_are_refused_with_advice() -> None:
-    plan = Plan({("a", 0): [1, 2]}, {1: None, 2: None})
+    plan = Placement({("a", 0): [1, 2]}, {1: None, 2: None})
     with pytest.raises(ClientError, match=r"a-0 needs 2 nodes .* only these can be used: 1. Add a node"):
         plan.place([("a", 0)], {1})
     with pytest.raises(ClientError, match=r"there is no other one\. Add a node$"):
@@ -72,7 +72,7 @@ def test_balancing_keeps_replicas_distinct_and_their_number(data: st.DataObject)
     racks = {node: data.draw(st.sampled_from(["x", "y", None])) for node in range(1, 6)}
     replicas = st.lists(st.sampled_from([*racks, 9]), min_size=1, max_size=4, unique=True)
     before = {("t", index): data.draw(replicas) for index in range(data.draw(st.integers(0, 12)))}
-    plan = Plan(before, racks)
+    plan = Placement(before, racks)
 
     plan.balance()
 
@@ -84,18 +84,18 @@ def test_balancing_keeps_replicas_distinct_and_their_number(data: st.DataObject)
 def test_replicas_are_on_different_machines_if_possible() -> None:
     machines = {1: "a", 1001: "a", 2: "b", 1002: "b"}
     nodes = dict.fromkeys(machines)
-    plan = Plan({("a", index): [1, 2] for index in range(8)}, nodes, machines)
+    plan = Placement({("a", index): [1, 2] for index in range(8)}, nodes, machines)
     plan.balance()
     after = [plan.changes().get(("a", index), [1, 2]) for index in range(8)]
     assert all({machines[node] for node in replicas} == {"a", "b"} for replicas in after)
     assert Counter(node for replicas in after for node in replicas) == dict.fromkeys(machines, 4)
 
-    plan = Plan({("a", 0): [1]}, nodes, machines)
+    plan = Placement({("a", 0): [1]}, nodes, machines)
     plan.place([("a", 0)], list(nodes), replica_count=2)
     ((_, added),) = plan.changes().values()
     assert machines[added] == "b"
 
 
 def test_nodes_on_one_machine_are_drained_together() -> None:
-    plan = Plan({}, NO_RACKS, {1: "a", 1001: "a", 2: "b"})
+    plan = Placement({}, NO_RACKS, {1: "a", 1001: "a", 2: "b"})
     assert (plan.nodes_with(1001), plan.nodes_with(2), plan.nodes_with(3)) == ({1, 1001}, {2}, {3})

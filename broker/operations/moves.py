@@ -1,0 +1,197 @@
+"""Moves of partitions between nodes, and the removal of a node. `placement.py` chooses the replicas."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.configs import describe_topics_configs
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.reassignments import (
+    ReplicaSizes,
+    elect_leaders,
+    fenced_brokers,
+    reassign,
+    registered_brokers,
+    replica_sizes,
+    running_moves,
+    unregister_broker,
+)
+from millstream.broker.config import MIN_ISR
+from millstream.broker.operations.move_throttles import MoveThrottle
+from millstream.broker.operations.placement import Move, Placement, moves_to
+from millstream.broker.operations.plan import Plan
+from millstream.broker.text import count_text
+from millstream.broker.topic_names import name_partitions
+from millstream.protocol import ErrorCode, TopicPartition
+from millstream.protocol.messages.cluster import MACHINE_TAG
+
+POLL_S = 0.5
+# How often to ask again whether partitions have their new replicas. A broker learns of that after the controller.
+ARRIVAL_CHECKS_MAX = 20
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MovePlan(Plan):
+    moves: Sequence[Move]
+
+    def apply(
+        self, client: Client, throttle: MoveThrottle, bytes_per_second: int | None, *, keep_number: bool = False
+    ) -> None:
+        """Start the moves, without waiting for them."""
+        throttle.start(client, self.moves, bytes_per_second, keep_number=keep_number)
+
+    def elect_leaders(self, client: Client) -> None:
+        """For the end of the moves, which may have changed the preferred leaders."""
+        elect_leaders(client, [(move.topic, move.partition) for move in self.moves], unclean=False)
+
+    def check_arrival(self, client: Client) -> None:
+        """For the end of the moves. Raises ClientError if some were cancelled or replaced."""
+        for _ in range(ARRIVAL_CHECKS_MAX):
+            if not (elsewhere := _not_arrived(client, self.moves)):
+                return
+            time.sleep(POLL_S)
+        raise ClientError(
+            f"{len(elsewhere)} of {count_text(len(self.moves), 'partition')} did not move as planned, because someone "
+            f"cancelled or changed the moves: {name_partitions(elsewhere)}"
+        )
+
+
+def plan_moves(client: Client, moves: Sequence[Move]) -> MovePlan:
+    shrinking: dict[str, list[Move]] = {}
+    for each in moves:
+        if 0 < len(each.after) < len(each.before):
+            shrinking.setdefault(each.topic, []).append(each)
+    settings = describe_topics_configs(client, sorted(shrinking), keys=[MIN_ISR], refused={})
+    minimums = {topic: int(found[MIN_ISR].value or 1) for topic, found in settings.items() if MIN_ISR in found}
+    losses = [_replica_loss(topic, shrinking[topic], minimums) for topic in sorted(shrinking)]
+    return MovePlan(title="New moves", losses=losses, moves=moves)
+
+
+def _replica_loss(topic: str, moves: Sequence[Move], minimums: Mapping[str, int]) -> str:
+    lost, left = sum(len(each.before) - len(each.after) for each in moves), min(len(each.after) for each in moves)
+    partitions = count_text(len(moves), "partition")
+    loss = f"{topic} loses {count_text(lost, 'replica')} in {partitions}, and keeps {left} of each."
+    if left == 1:
+        loss += " If that disk fails, the messages are lost."
+    if (minimum := minimums.get(topic, 1)) >= max(2, left):
+        result = "is acknowledged with fewer copies" if left < minimum else "is refused while one node is away"
+        loss += f" Its {MIN_ISR} is {minimum}, so a message with acks=all {result}."
+    return loss
+
+
+def _not_arrived(client: Client, moves: Sequence[Move]) -> list[str]:
+    """The partitions that are not on their planned nodes. Those of deleted topics are left out."""
+    planned = {(move.topic, move.partition): set(move.after) for move in moves}
+    return [
+        f"{topic.name}-{partition.partition_index}"
+        for topic in client.topics(None)
+        for partition in topic.partitions
+        if planned.get((topic.name or "", partition.partition_index)) not in (None, set(partition.replica_nodes))
+    ]
+
+
+def available_nodes(client: Client, wanted: Sequence[int] | None) -> Sequence[int]:
+    """The wanted nodes, or all available ones. Raises ClientError if one of them is not available."""
+    available = client.brokers()
+    if wanted is None:
+        return available
+    if missing := set(wanted) - set(available):
+        nodes = ", ".join(map(str, available))
+        raise ClientError(f"node {min(missing)} is not available; the available nodes are: {nodes}")
+    return wanted
+
+
+def new_placement(
+    client: Client, *, topics: Sequence[str] | None = None, nodes: Sequence[int] | None = None
+) -> Placement:
+    """The placement of these topics, which may use these nodes. By default, all topics and all available nodes.
+
+    Raises ClientError while partitions are moving, because their replicas are about to change."""
+    if moving := running_moves(client):
+        raise ClientError(
+            f"{count_text(len(moving), 'partition')} still moving: wait with `millstream partitions progress`, "
+            "or cancel the moves with `millstream partitions cancel`"
+        )
+    metadata = client.retry(lambda: client.metadata(None))
+    replicas = {
+        (topic.name or "", partition.partition_index): partition.replica_nodes
+        for topic in metadata.topics
+        if topics is None or topic.name in topics
+        for partition in topic.partitions
+    }
+    machines = {
+        each.broker_id: dict(each.unknown_tagged_fields or ()).get(MACHINE_TAG) for each in registered_brokers(client)
+    }
+    return Placement(
+        replicas,
+        {broker.node_id: broker.rack for broker in metadata.brokers if nodes is None or broker.node_id in nodes},
+        {node: machine.decode(errors="replace") for node, machine in machines.items() if machine},
+    )
+
+
+def hidden_partitions(client: Client, plan: Placement, nodes: set[int]) -> list[TopicPartition]:
+    """The partitions on these nodes that the plan lacks, because the user may not describe their topics."""
+    stored = {(topic, partition) for node, topic, partition in replica_sizes(client) if node in nodes}
+    unknown = stored - plan.before.keys()
+    topics = client.metadata(sorted({topic for topic, _ in unknown})).topics
+    denied = {topic.name for topic in topics if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED}
+    return sorted(key for key in unknown if key[0] in denied)
+
+
+def moves_of(client: Client, placement: Placement) -> list[Move]:
+    changes = placement.changes()
+    sizes = full_sizes(replica_sizes(client)) if changes else {}
+    return moves_to(changes, placement.before, {key: sizes.get(key, 0) for key in changes})
+
+
+def full_sizes(sizes: ReplicaSizes) -> dict[TopicPartition, int]:
+    """The size of the largest replica of each partition."""
+    full: dict[TopicPartition, int] = {}
+    for (_, topic, partition), size in sizes.items():
+        full[topic, partition] = max(full.get((topic, partition), 0), size)
+    return full
+
+
+def cancel_moves(client: Client, partitions: Collection[TopicPartition]) -> None:
+    """The partitions keep their former replicas."""
+    if partitions:
+        reassign(client, dict.fromkeys(partitions))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Unregistration(Plan):
+    node: int
+
+    def apply(self, client: Client) -> None:
+        unregister_broker(client, self.node)
+
+
+def plan_unregistration(client: Client, node: int) -> Unregistration:
+    """Remove a stopped node from the cluster. The loss names the partitions that have no other replica."""
+    available, fenced = client.brokers(), fenced_brokers(client)
+    if node in available and node not in fenced:
+        raise ClientError(f"node {node} is running, and would join the cluster again: stop it first")
+    registered = {*available, *fenced} - {node}
+    lost: list[str] = []
+    reduced: list[str] = []
+    for topic in client.topics(None):
+        for each in topic.partitions:
+            if node in each.replica_nodes:
+                (lost if registered.isdisjoint(each.replica_nodes) else reduced).append(
+                    f"{topic.name}-{each.partition_index}"
+                )
+    losses, notes = [], []
+    if lost:
+        losses.append(
+            f"node {node} has the only replica of {name_partitions(lost)}. To keep the records, start it with its data "
+            "directory again, and drain it"
+        )
+    if reduced:
+        notes.append(
+            f"a replica is missing of {name_partitions(reduced)}. "
+            f"`millstream partitions drain {node} --execute` replaces it"
+        )
+    return Unregistration(title=f"Remove node {node}", losses=losses, notes=notes, node=node)

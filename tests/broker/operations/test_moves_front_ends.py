@@ -1,0 +1,240 @@
+"""The throttle of a move ends with the move and leaves an operator's own one, whichever front end has set it."""
+
+import json
+from contextlib import contextmanager
+
+import pytest
+from support.processes.console_client import CHANGED, ConsoleClient, text_of
+from support.processes.ports import free_ports
+from support.thread_node import ThreadNode
+from support.waiting import wait_until
+
+from millstream.broker.client.configs import Alterations, alter_configs
+from millstream.broker.client.reassignments import controller_ends_throttles, reassign, running_moves
+from millstream.broker.client.topics import delete_topic
+from millstream.broker.config.move_throttles import THROTTLED_RATES, THROTTLED_REPLICAS
+from millstream.broker.extensions.console.cluster import move_limits
+from millstream.broker.extensions.console.cluster.moves_page import RunningMoves, moves_page
+from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta, decode_snapshot, encode_snapshot
+from millstream.broker.operations.move_throttles import MoveThrottle, remove_throttles
+from millstream.broker.operations.placement import Move
+from millstream.broker.tools.cli.kafka_tools.invocation import KafkaTool, running_as
+from millstream.protocol import KafkaError
+from millstream.protocol.config_numbers import ResourceType
+
+TOPIC, BROKER = ResourceType.TOPIC, ResourceType.BROKER
+LIST, RATE = THROTTLED_REPLICAS[0], THROTTLED_RATES[0]
+
+
+@contextmanager
+def with_stopped_node(directory, settings=()):
+    """Node 1, beside the stopped node 2. A move to node 2 runs until it is cancelled."""
+    admin_port, port = free_ports(2)
+    quorum = {"controller.quorum.voters": f"1@127.0.0.1:{port}", "controller.listener.names": "CONTROLLER"}
+    first = ThreadNode(directory / "first", quorum | {"admin.port": str(admin_port), **dict(settings)})
+    first.settings["listeners"] += f",CONTROLLER://127.0.0.1:{port}"
+    first.second = ThreadNode(directory / "second", quorum | {"node.id": "2", "process.roles": "broker"})
+    with first:
+        with first.second:
+            wait_until(lambda: first.client.brokers() == [1, 2])
+            first.create("away", assignment=[[2]])
+        wait_until(lambda: first.client.brokers() == [1])
+        first.create("orders", assignment=[[1], [1]])
+        first.console = ConsoleClient(f"http://127.0.0.1:{admin_port}")
+        yield first
+
+
+@pytest.fixture(scope="module")
+def shared_node(tmp_path_factory):
+    with with_stopped_node(tmp_path_factory.mktemp("nodes")) as node:
+        yield node
+
+
+@pytest.fixture
+def node(shared_node):
+    yield shared_node
+    if moving := running_moves(shared_node.client):
+        reassign(shared_node.client, dict.fromkeys(moving))
+    remove_throttles(shared_node.client, throttles(shared_node))
+    assert not shared_node.services.metadata.image.move_throttles
+
+
+@pytest.fixture
+def apply_file(node, message, tmp_path):
+    """Runs a command with a file that moves away-0 to node 1, which cannot copy it."""
+    file = tmp_path / "plan.json"
+    file.write_text(json.dumps({"version": 1, "partitions": [{"topic": "away", "partition": 0, "replicas": [1]}]}))
+    return lambda command, *words: message("partitions", command, str(file), *words, "-b", node.bootstrap)
+
+
+@pytest.fixture(params=["command", "console", "console, later"])
+def start(request, node, apply_file):
+    def call(throttle):
+        if request.param == "command":
+            apply_file("apply", "--throttle", str(throttle))
+        elif request.param == "console":
+            node.console.change("/moves", replicas=json.dumps({"away": {0: [1]}}), throttle=throttle)
+        else:
+            node.console.change("/moves", replicas=json.dumps({"away": {0: [1]}}))
+            node.console.change("/moves/limit", throttle=throttle)
+
+    return call
+
+
+def throttles(node):
+    configs = node.services.metadata.image.configs
+    return {(*each, key): value for each in configs for key, value in configs[each].items() if "throttled" in key}
+
+
+def set_own(node, values):
+    for (kind, name, key), value in values.items():
+        alter_configs(node.client, kind, name, Alterations(set={key: value}), validate_only=False)
+    return values
+
+
+OWN = {(TOPIC, "away", LIST): "0:7", (TOPIC, "orders", LIST): "*", (BROKER, "1", RATE): "77"}
+
+
+@pytest.mark.parametrize("end", ["another tool", "cancel", "without a limit"])
+def test_own_throttle_returns_after_a_move_whose_speed_was_changed(node, start, message, end):
+    set_own(node, OWN)
+    start(1000)
+    assert (throttles(node)[TOPIC, "away", LIST], throttles(node)[BROKER, "1", RATE]) == ("0:7,0:2", "1000")
+    MoveThrottle().change(node.client, [], 2000)
+    assert node.console.view("/moves")["throttle"] == 2000
+
+    if end == "another tool":
+        reassign(node.client, {("away", 0): None})
+    elif end == "cancel":
+        message("partitions", "cancel", "-b", node.bootstrap)
+    else:
+        node.console.change("/moves/limit")
+
+    assert throttles(node) == OWN
+
+
+def test_commands_name_a_throttle_of_no_move_and_leave_it(node, message, apply_file):
+    set_own(node, OWN)
+
+    said = [message("partitions", command, "-b", node.bootstrap) for command in ("progress", "cancel")]
+
+    assert all("throttle of node 1, topic away, topic orders stays" in each for each in [*said, apply_file("status")])
+    assert throttles(node) == OWN
+
+
+def test_console_removes_a_throttle_of_no_move_only_after_a_confirmation(node):
+    set_own(node, OWN)
+    assert "not known to be a move's" in node.console.warnings("/moves/limit")
+
+    shown = node.console.submit("/moves/limit")
+
+    assert ("may be an operator's own" in shown.text, throttles(node)) == (True, OWN)
+    assert (shown.confirm(), throttles(node)) == (CHANGED, {})
+
+
+def test_throttle_of_kafkas_tool_stays_until_that_tool_removes_all(node, apply_file):
+    set_own(node, OWN)
+    with running_as(KafkaTool("kafka-reassign-partitions", [])):
+        apply_file("apply", "--throttle", "1000")
+        reassign(node.client, {("away", 0): None})
+        apply_file("status", "--preserve-throttles")
+        assert throttles(node)[BROKER, "1", RATE] == "1000"
+
+        apply_file("status")
+
+    assert throttles(node) == {}
+
+
+def test_what_an_operator_sets_during_a_move_stays(node):
+    reassign(node.client, {("away", 0): [1]}, throttle=1000)
+    set_own(node, {(TOPIC, "away", LIST): "0:2,0:7", (BROKER, "1", RATE): "77"})
+
+    reassign(node.client, {("away", 0): None})
+
+    assert throttles(node) == {(TOPIC, "away", LIST): "0:7", (BROKER, "1", RATE): "77"}
+
+
+def test_throttle_lasts_until_the_last_move_is_cancelled_or_its_topic_deleted(node):
+    node.create("doomed", assignment=[[1]])
+    reassign(node.client, {("orders", 0): [2], ("orders", 1): [2], ("doomed", 0): [2]}, throttle=1000)
+    throttled = []
+
+    for index in (0, 1):
+        reassign(node.client, {("orders", index): None})
+        throttled.append({name for _, name, _ in throttles(node)})
+    delete_topic(node.client, "doomed")
+
+    assert throttled == [{"1", "2", "doomed", "orders"}, {"1", "2", "doomed"}]
+    assert throttles(node) == {}
+
+
+def test_move_that_is_refused_or_needs_no_copy_leaves_no_throttle(node):
+    with pytest.raises(KafkaError, match="not registered"):
+        reassign(node.client, {("orders", 0): [9], ("orders", 1): [1]}, throttle=1000)
+
+    assert throttles(node) == {}
+    assert "nothing to limit" in node.console.refusal("/moves/limit", {"throttle": 1000})[1]
+
+
+def test_snapshot_keeps_which_throttle_belongs_to_a_move(node):
+    set_own(node, OWN)
+    reassign(node.client, {("away", 0): [1]}, throttle=1000)
+    image, delta = node.services.metadata.image, MetadataDelta(EMPTY_IMAGE)
+
+    delta.replay_all(decode_snapshot(encode_snapshot(image))[1])
+
+    assert delta.complete(1).move_throttles == image.move_throttles
+    assert image.move_throttles[BROKER, "1", RATE] == ("1000", "77")
+
+
+def test_page_refreshes_its_throttle_and_offers_to_drain_a_stopped_node(node):
+    reassign(node.client, {("away", 0): [1]}, throttle=1000)
+
+    live = text_of(node.console.page("/moves").partition('id="live"')[2])
+
+    assert "Each node copies up to 1.0 KB per second" in live
+    assert "Node 2 (not available)" in live
+
+
+def test_reader_sees_the_throttle():
+    page = str(moves_page(RunningMoves([], 0, [1], 1000, []), can_change=False))
+
+    assert ("limited to 1.0 KB per second" in page, "Remove the limit" in page) == (True, False)
+
+
+@pytest.mark.exhaustive
+def test_throttle_ends_when_a_move_completes_after_a_restart(tmp_path):
+    with with_stopped_node(tmp_path) as node:
+        own = set_own(node, OWN)
+        node.console.change("/moves", replicas=json.dumps({"orders": {0: [2]}}), throttle=1000)
+        node.stop()
+        node.start()
+        assert throttles(node)[BROKER, "1", RATE] == "1000"
+
+        with node.second:
+            wait_until(lambda: not running_moves(node.client))
+
+        assert throttles(node) == own
+
+
+@pytest.mark.exhaustive
+def test_below_level_36_only_who_has_set_a_throttle_ends_it(tmp_path, monkeypatch, message):
+    monkeypatch.setattr("millstream.broker.metadata.features.MOVE_THROTTLES_MIN_LEVEL", 37)
+    monkeypatch.setattr(move_limits, "INTERVAL_S", 0.001)
+    with with_stopped_node(tmp_path) as node:
+        own, throttle = set_own(node, OWN), MoveThrottle()
+        assert not controller_ends_throttles(node.client)
+        with pytest.raises(KafkaError, match=r"metadata\.version 36"):
+            reassign(node.client, {("away", 0): [1]}, throttle=1000)
+
+        throttle.start(node.client, [Move("away", 0, [2], [1])], 1000)
+        assert "stays" in message("partitions", "cancel", "-b", node.bootstrap)
+        assert throttles(node)[TOPIC, "away", LIST] == "0:7,0:2"
+        throttle.end(node.client)
+        assert throttles(node) == own
+
+        node.console.change("/moves", replicas=json.dumps({"away": {0: [1]}}), throttle=1000)
+        node.console.change("/moves/limit", throttle=2000)
+        assert throttles(node)[BROKER, "1", RATE] == "2000"
+        reassign(node.client, {("away", 0): None})
+        wait_until(lambda: throttles(node) == own)
