@@ -212,7 +212,22 @@ class LogManager:
         self._decide_later_segments()
         if self._opening.has_returned:
             self._opening.find_entries_of_returned(journal.replay())
-        return self.replay(self._entries_to_apply(journal), now_ms=now_ms)
+        applied = self.replay(self._entries_to_apply(journal), now_ms=now_ms)
+        self._replay_with_reserve(journal, now_ms)
+        return applied
+
+    def _replay_with_reserve(self, journal: Journal, now_ms: int) -> None:
+        """Open the logs that a power failure on a full disk has left offline.
+
+        Otherwise the disk could stay full for ever, because an offline log is neither read nor shortened."""
+        with self._opening.using_reserve(self.space) as keys:
+            for topic, partition in keys:
+                logger.warning("%s-%d is opened with space from the disk's reserve", topic, partition)
+                self.reopen(topic, partition)
+            if self.is_replaying:
+                for entry in journal.replay():
+                    self.replay_entry(entry)
+                self.finish_reopening(now_ms)
 
     def _entries_to_apply(self, journal: Journal) -> Iterator[Entry]:
         """Yield the journal's entries. It is read a second time only if it has a truncation."""

@@ -46,6 +46,11 @@ class DiskReserve:
         return max(self._wanted_bytes // RESERVE_PARTS, PART_BYTES_MIN)
 
     @property
+    def half_bytes(self) -> int:
+        """Half of the whole reserve, but nothing of its last part."""
+        return max(0, min(self._wanted_bytes // 2, self._wanted_bytes - self.part_bytes))
+
+    @property
     def kept_bytes(self) -> int:
         try:
             return self._bytes_max and self._filesystem.size(self._path)

@@ -13,7 +13,8 @@ own size: a small one passes on a disk that is full for a large one. A `check` c
 | internal topics, which consumers need | its first part | is refused |
 | the WAL, the metadata log, work that frees space | all but its last part | waits |
 | a new copy of a replica | nothing, and it leaves a margin | waits |
-| a start | all | fails |
+| the replay of the WAL at a start | half | leaves the partition offline |
+| the rest of a start | all | fails |
 
 The reserve does not count as free space. With the margin of up to 0.5 MiB, a write of 1 MiB needs up to 2.5 MiB.
 
@@ -151,6 +152,13 @@ class FreeSpace:
             return 0 if self.has_room(needed_bytes) else needed_bytes + self.reserve.part_bytes
         except OSError:
             return 0  # the write reports what is wrong with the disk
+
+    def room_for_replay(self) -> int:
+        """What a start may write back from the WAL. Those records fitted beside the reserve before the crash."""
+        try:
+            return self.reserve.spare_bytes() + self.reserve.half_bytes - self.reserve.part_bytes // MARGIN_DIVISOR
+        except OSError:
+            return 0
 
     def _room_bytes(self) -> int:
         reserve, pending_bytes = self.reserve, self._pending_bytes() if self._pending_bytes else 0

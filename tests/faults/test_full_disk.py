@@ -414,7 +414,7 @@ def test_partition_is_opened_later_when_the_disk_was_full_at_the_start(
             wire.create_topic("t", 2)
             producer = Producer(wire)
             # Partition 1 is small and comes first in the journal, so there is enough space for it.
-            assert {producer.send(1)} | {producer.send(0) for _ in range(400)} == {ErrorCode.NONE}
+            assert {producer.send(1)} | {producer.send(0) for _ in range(1200)} == {ErrorCode.NONE}
         broker.kill()
         for partition in (0, 1):
             lose_segments(disk.path / "data" / f"t-{partition}")

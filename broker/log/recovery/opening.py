@@ -8,7 +8,8 @@ then: an offline log accepts no records, and the journal keeps its entries.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 
 from millstream.broker.log.checkpoint.checkpoint_files import CheckpointFiles
 from millstream.broker.log.files.disk import Disk
@@ -33,6 +34,7 @@ from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.segments.leader_epochs import FILE_NAME as LEADER_EPOCHS_FILE
 from millstream.broker.log.segments.leader_epochs import StoredEpochs
 from millstream.broker.log.segments.synced_entries import SyncedLog, SyncedLogs
+from millstream.broker.platform.free_space import FreeSpace
 from millstream.protocol import TopicIdPartition, TopicPartition
 from millstream.wal import CorruptionError, Entry, StorageError, SyncFailed
 
@@ -497,7 +499,22 @@ class LogOpening:
         known."""
         if not self.reopenable:
             return []
-        free_bytes = self._disk.free_bytes(self._files.directory) - FREE_BYTES_MIN
+        return self._fitting(self._disk.free_bytes(self._files.directory) - FREE_BYTES_MIN)
+
+    @contextmanager
+    def using_reserve(self, space: FreeSpace) -> Iterator[list[TopicPartition]]:
+        """Yield the partitions whose replay has lacked space, but fits if the node's reserve replaces `FREE_BYTES_MIN`.
+
+        Within the block, their replays have that space. Only for the start, when nothing else writes."""
+        has_sizes = space.reserve.half_bytes and any(self.reopenable.values())
+        keys = [key for key in self._fitting(space.room_for_replay()) if self.reopenable[key]] if has_sizes else []
+        if keys:
+            self._reserved_bytes = sum(self.reopenable[key] for key in keys)
+            space.reserve.release(self._reserved_bytes)
+        yield keys
+        self._reserved_bytes = 0
+
+    def _fitting(self, free_bytes: int) -> list[TopicPartition]:
         chosen: list[TopicPartition] = []
         for key, unapplied_bytes in self.reopenable.items():
             if unapplied_bytes <= free_bytes:

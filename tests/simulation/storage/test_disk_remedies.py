@@ -184,3 +184,39 @@ def test_journal_not_trimmed(scene):
     fault.times = 0
 
     assert_recovers(scene, 6)
+
+
+def lose_unsynced_records_on_a_full_disk(scene, broker):
+    """Returns the partition, and its end offset. The journal has its 3 MiB of records, and its segment has none."""
+    scene.create("large", replicas=1)
+    [index] = scene.led_by(broker, "large")
+    assert not any(send(scene, broker, MIB // 8, "large") for _ in range(24))
+    segments = broker.table.find("large", index).log.segments
+    broker.kill()
+    leave(broker, MIB // 8)
+    for segment in segments:
+        del broker.machine.disk.content(segment.log_path)[:]
+    return index, 24
+
+
+def test_partition_is_served_after_a_power_failure_on_a_full_disk(scene):
+    broker = scene.follower
+    index, end_offset = lose_unsynced_records_on_a_full_disk(scene, broker)
+
+    restart(scene, broker)
+
+    assert broker.table.find("large", index).log.log_end_offset == end_offset
+
+
+def test_replay_leaves_the_reserve_alone_if_that_would_not_be_enough(scene):
+    broker = scene.follower
+    index, end_offset = lose_unsynced_records_on_a_full_disk(scene, broker)
+    leave(broker, 3 * MIB // 2)
+
+    restart(scene, broker)
+
+    assert broker.table.find("large", index) is None
+    assert broker.machine.disk.size("data/.reserve") == 2 * MIB
+    leave(broker, 20 * MIB)
+    scene.until(lambda: broker.table.find("large", index), 10)
+    assert broker.table.find("large", index).log.log_end_offset == end_offset

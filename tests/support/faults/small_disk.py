@@ -19,11 +19,11 @@ class SmallDisk:
     def fill(self, *, leave_bytes: int = 0) -> None:
         """Use up all space except `leave_bytes`."""
         stat = os.statvfs(self.path)
-        with self._filler.open("ab") as filler:
-            try:
+        try:
+            with self._filler.open("ab") as filler:
                 filler.write(b"x" * max(0, stat.f_bavail * stat.f_frsize - leave_bytes))
-            except OSError:
-                assert leave_bytes == 0
+        except OSError:  # a node has written meanwhile
+            assert leave_bytes == 0
 
     def free(self) -> None:
         self._filler.unlink()
