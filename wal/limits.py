@@ -9,14 +9,18 @@ longest commits take longer.
     medium      8 MiB        4,096     64 MiB     1      128 MiB   the default
     high       32 MiB       16,384    256 MiB     1      512 MiB   many producers of large batches
     ultra     128 MiB       65,536      1 GiB     1        2 GiB   bulk load on a fast disk
+
+On a small disk, segments are smaller than the profile says, down to those of `low`.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 _MIB = 1 << 20
 _BUSY_SPARES_MIB = 256
+# A segment takes at most this part of its disk.
+_SEGMENTS_PER_DISK_MIN = 16
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,6 +50,11 @@ class JournalLimits:
         if profile not in PROFILES:
             raise ValueError(f"unknown journal profile {profile!r}; choose one of {', '.join(PROFILES)}")
         return PROFILES[profile]
+
+    def for_disk(self, total_bytes: int) -> JournalLimits:
+        """These limits, with segments that leave most of a small disk to others."""
+        fitting_bytes = max(total_bytes // _SEGMENTS_PER_DISK_MIN // _MIB * _MIB, PROFILES["low"].segment_bytes)
+        return replace(self, segment_bytes=min(self.segment_bytes, fitting_bytes))
 
 
 def _profile(commit_mib: int, entries: int, segment_mib: int) -> JournalLimits:

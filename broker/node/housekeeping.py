@@ -50,6 +50,8 @@ logger = logging.getLogger(__name__)
 
 # A checkpoint is made when the journal has grown by this size. Recovery replays that much in about a second.
 JOURNAL_BYTES_PER_CHECKPOINT = 128 * 1024 * 1024
+# On a small disk, that size is this share of the disk, but not below the minimum.
+JOURNAL_SHARE_PER_CHECKPOINT, JOURNAL_BYTES_PER_CHECKPOINT_MIN = 1 / 8, 16 * 1024 * 1024
 # Backups postpone checkpoints, unless the journal has grown by this size.
 JOURNAL_BYTES_DURING_BACKUP_MAX = 16 * 1024 * 1024 * 1024
 # After a failed sync, a restart waits at most until the journal grows by this size, or this share of the free space.
@@ -198,7 +200,7 @@ class Housekeeping:
             async with self._checkpoint_lock:  # `compact_everything` trims the journal, which may delete the spare
                 if self._journal.wants_spare:
                     await in_worker(self._write_spare_piece)
-            if self._grown_bytes >= JOURNAL_BYTES_PER_CHECKPOINT:
+            if self._is_journal_large:
                 return
 
     def _write_spare_piece(self) -> None:
@@ -213,6 +215,15 @@ class Housekeeping:
         return self._journal.size_bytes - self._journal_bytes_kept
 
     @property
+    def _is_journal_large(self) -> bool:
+        """Whether it has grown enough for a checkpoint."""
+        if self._grown_bytes >= JOURNAL_BYTES_PER_CHECKPOINT:
+            return True
+        if self._grown_bytes < JOURNAL_BYTES_PER_CHECKPOINT_MIN:
+            return False
+        return 0 < self._disk_state().size_bytes * JOURNAL_SHARE_PER_CHECKPOINT <= self._grown_bytes
+
+    @property
     def _checkpoint_failure(self) -> str:
         return self._failures.reason(Cause.CHECKPOINT)
 
@@ -222,7 +233,7 @@ class Housekeeping:
             # On a full disk, only a checkpoint frees the space of deleted segments.
             if now_ms < self._retry_not_before_ms and not self._logs.space.is_full:
                 return
-        elif now_ms < self._checkpoint_due_ms and self._grown_bytes < JOURNAL_BYTES_PER_CHECKPOINT:
+        elif now_ms < self._checkpoint_due_ms and not self._is_journal_large:
             return
         self._schedule_checkpoint()
         # A new file of the journal needs space, and is useless unless the old one can be trimmed.

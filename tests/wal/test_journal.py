@@ -229,6 +229,11 @@ def test_every_limit_grows_with_the_profile() -> None:
     assert set(PROFILES) == {"low", "medium", "high", "ultra"}
 
 
+@pytest.mark.parametrize(("disk_mib", "segment_mib"), [(24, 16), (224, 16), (512, 32), (1024, 64), (1 << 20, 64)])
+def test_segments_are_smaller_only_on_a_small_disk(disk_mib: int, segment_mib: int) -> None:
+    assert JournalLimits.named("medium").for_disk(disk_mib << 20).segment_bytes == segment_mib << 20
+
+
 def test_error_lists_the_known_profiles_when_the_name_is_unknown() -> None:
     with pytest.raises(ValueError, match="low, medium, high, ultra"):
         JournalLimits.named("turbo")

@@ -7,6 +7,7 @@ import logging
 import time
 from collections.abc import Sequence
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -25,7 +26,7 @@ from millstream.broker.log import AppendOrigin, LogConfig, Truncation
 from millstream.broker.log.cleaning.compaction_trigger import OUTGROWN_BYTES_MIN
 from millstream.broker.node.late_transactions import LateTransactionWatch
 from millstream.protocol.records import ControlType, end_transaction_marker
-from millstream.wal import Journal
+from millstream.wal import Journal, JournalLimits
 
 QUICK = {
     "log.cleaner.backoff.ms": "50",
@@ -209,6 +210,22 @@ def test_commits_overlap_only_while_the_disk_has_room_for_their_padding(capacity
 
         journal.enqueue(1, [b"entry"])
         assert journal.begin_commit(running_max=2).expects_overlap == overlaps
+
+
+@pytest.mark.parametrize(("disk_mib", "is_trimmed"), [(128, True), (1024, False)])
+def test_journal_is_trimmed_sooner_on_a_small_disk(disk_mib: int, is_trimmed: bool) -> None:
+    limits = replace(JournalLimits.named("low"), segment_bytes=1 << 20, spare_segments_max=0)
+    with data_node() as node, closing(Journal.open(node.disk, "journal", limits)) as journal:
+        node.disk.capacity_bytes = disk_mib << 20
+        housekeeping = node.housekeeping(journal)
+        housekeeping._schedule_checkpoint()
+        for _ in range(17):
+            journal.enqueue(1, [bytes(1 << 20)])
+            journal.commit()
+
+        node.metadata.run(housekeeping._checkpoint_if_due())
+
+        assert (journal.size_bytes < 16 << 20) == is_trimmed
 
 
 @pytest.mark.parametrize(("is_truncating", "start_offset"), [(False, 1), (True, 0)])
