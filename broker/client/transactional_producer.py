@@ -9,7 +9,8 @@ the transaction continues without it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Callable, Iterator, Mapping, Set
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from millstream.broker.client.client import Client
@@ -122,6 +123,11 @@ class TransactionalProducer:
         self._sequences: dict[TopicPartition, int] = {}
         self._added: set[TopicPartition] = set()
         self._connection: Connection | None = None
+        # The partitions that this transaction has written, and those whose leaders it need not look up.
+        self._written: set[TopicPartition] = set()
+        self._proven: set[TopicPartition] = set()
+        # The coordinator of the last transaction, and the partitions that it has written.
+        self._last: tuple[Connection | None, set[TopicPartition]] = None, set()
         self.producer_id, self._producer_epoch = client.retry(self._initialize, interval_s=RETRY_S)
 
     def add(self, partitions: Set[TopicPartition], needed: TopicPartition | None = None) -> Written:
@@ -132,9 +138,10 @@ class TransactionalProducer:
         if new := set(partitions) - self._added:
             # Leave out partitions without a reachable leader, because the transaction could not end until they have
             # one.
-            for one in new.difference(self._client.with_leader(new)):
+            unproven = new - self._proven
+            for one in unproven.difference(self._client.with_leader(unproven)):
                 written.refuse(one, ErrorCode.LEADER_NOT_AVAILABLE, "the partition has no leader, or does not exist")
-            for one, why in self._client.unreachable(new - written.refused.keys()).items():
+            for one, why in self._client.unreachable(unproven - written.refused.keys()).items():
                 written.refuse(one, ErrorCode.NETWORK_EXCEPTION, why)
             self._client.retry(lambda: self._add(new, needed, written), interval_s=RETRY_S)
         return written
@@ -155,13 +162,21 @@ class TransactionalProducer:
         self._client.retry(lambda: self._send(data, written, sent, extra_wait_s))
         for one in written.offsets:
             self._sequences[one] = (self._sequences.get(one, 0) + encoded[one][1]) & SEQUENCE_MASK
+        self._written.update(written.offsets)
         return written
 
     def commit(self) -> None:
         if self._added:
             self._client.retry(self._commit, interval_s=RETRY_S)
             self._added.clear()
-            self._connection = None
+            self._last, self._connection, self._written = (self._connection, self._written), None, set()
+            self._proven = set()
+
+    def follow_last(self) -> None:
+        """Begin the next transaction without looking up the coordinator and the leaders that have served the last one.
+
+        That saves two round trips. Call it only right after `commit`, because nodes can fail during a pause."""
+        self._connection, self._proven = self._last
 
     def commit_with_offsets(self, group: str, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
         """Commit the transaction with offsets of a group, which may have members. Returns when they are in effect."""
@@ -224,7 +239,8 @@ class TransactionalProducer:
                 self._client.leader(*one)
             except KafkaError as error:
                 raise BatchRefused(error.code, error.message or error.code.name, one) from None
-        failures = []
+        started = []
+        # All leaders get their request before the first response is read, so that this takes one round trip.
         for connection, led in self._client.by_leader(waiting):
             request = produce_request(
                 {one: batches[one] for one in led},
@@ -234,12 +250,15 @@ class TransactionalProducer:
             )
             repeated = sent.intersection(led)
             sent.update(led)
-            try:
-                response = connection.send(
+            with _timeout_of(led):
+                receive = connection.start(
                     request, ProduceResponse, max_version=PRODUCE_MAX_VERSION, extra_wait_s=extra_wait_s
                 )
-            except TimedOut as error:
-                raise WriteTimedOut(str(error), led) from None
+            started.append((led, repeated, receive))
+        failures = []
+        for led, repeated, receive in started:
+            with _timeout_of(led):
+                response = receive()
             for answered in response.responses:
                 for result in answered.partition_responses:
                     one, code = (answered.name, result.index), ErrorCode(result.error_code)
@@ -301,6 +320,14 @@ class TransactionalProducer:
         if self._connection is None or self._client.retrying or not self._connection.is_usable:
             self._connection = self._client.transaction_coordinator(self._transactional_id)
         return self._connection
+
+
+@contextmanager
+def _timeout_of(partitions: list[TopicPartition]) -> Iterator[None]:
+    try:
+        yield
+    except TimedOut as error:
+        raise WriteTimedOut(str(error), partitions) from None
 
 
 def encode_records(

@@ -51,8 +51,14 @@ _CONNECTION = ("security.protocol", "sasl.", "ssl.")
 MERGE = "mirror.merge"
 # The settings that only outgoing mirrors have. A node of 0.13.0 runs no mirror with one of them.
 _OUTGOING = (MERGE, "compression.type", "linger.ms")
-# A site's link is often metered, and often down. Every consumer can read gzip.
-_MERGE_DEFAULTS = {"compression.type": "gzip", "linger.ms": "5000", "mirror.failed.retry.max.backoff.ms": "30000"}
+# A site's link is often metered, down, or long. Every consumer can read gzip. A transaction has the records of one
+# fetch, and costs several round trips.
+_MERGE_DEFAULTS = {
+    "compression.type": "gzip",
+    "linger.ms": "5000",
+    "mirror.failed.retry.max.backoff.ms": "30000",
+    "fetch.max.bytes": "8388608",
+}
 # The settings that would have no effect on a merging mirror.
 _NOT_FOR_MERGE = (
     "groups.include",

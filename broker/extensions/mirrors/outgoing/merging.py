@@ -16,6 +16,7 @@ import math
 import random
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from millstream.broker.client.client import Client
@@ -23,7 +24,12 @@ from millstream.broker.client.comparing import Log
 from millstream.broker.client.sites import SITE_HEADER, SITE_TOPIC, read_site
 from millstream.broker.client.transactional_producer import BatchRefused, WriteTimedOut, Written
 from millstream.broker.extensions.mirrors.outgoing.offsets import Entry
-from millstream.broker.extensions.mirrors.outgoing.records import JOINED_BYTES_MAX, CommittedBatches, OutgoingBatch
+from millstream.broker.extensions.mirrors.outgoing.records import (
+    JOINED_BYTES_MAX,
+    CommittedBatches,
+    OutgoingBatch,
+    combined,
+)
 from millstream.broker.extensions.mirrors.outgoing.rounds import Lasting, MustReconnect, Rounds, SentPartition
 from millstream.broker.extensions.mirrors.outgoing.session import TABLE_CONFIGS, OutgoingSession, is_led
 from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable, Stretches
@@ -140,6 +146,9 @@ class MergingRounds(Rounds):
             )
             self._refuse(one, KafkaError(ErrorCode.INVALID_REQUEST, f"{why} from one of the two mirrors"))
             return None
+        if found is not None and len(found.batches) > 1:
+            destination = partial(self._destination, self._at_target(one))
+            found.batches = combined(found.batches, destination, self._form, self._batch_bytes_max(sent))
         return found
 
     def _came_from_target(self, found: CommittedBatches) -> bool:

@@ -61,6 +61,11 @@ class Form(NamedTuple):
     codec: Compression | None = None
     headers: tuple[Header, ...] = ()
 
+    @property
+    def added_bytes(self) -> int:
+        """An upper bound of what the headers add to a record."""
+        return sum(HEADER_OVERHEAD_BYTES + len(name) + len(value or b"") for name, value in self.headers)
+
 
 UNCHANGED = Form()
 
@@ -151,7 +156,7 @@ class OutgoingBatch:
         return parts
 
     def extend(self, part: OutgoingBatch) -> None:
-        """Append the records of a result of `divided`."""
+        """Append the records of a decoded batch, without its `sources`."""
         self.records += part.records
         self.size_bytes += part.size_bytes - RECORD_BATCH_HEADER_SIZE
 
@@ -200,6 +205,35 @@ def committed_batches(
         result.leader_epoch = header.partition_leader_epoch
         if memory_bytes <= 0:
             break
+    return result
+
+
+def combined(
+    batches: list[OutgoingBatch], destination: Callable[[bytes | None], TopicPartition], form: Form, bytes_max: int
+) -> list[OutgoingBatch]:
+    """Combine consecutive decoded batches up to `bytes_max`, while each part from `divided` stays a usual batch.
+
+    A request has one batch for each partition, so this saves round trips if the keys have several destinations."""
+    result: list[OutgoingBatch] = []
+    parts: Counter[TopicPartition] = Counter()
+    added_bytes = form.added_bytes
+    for batch in batches:
+        sizes: Counter[TopicPartition] = Counter()
+        for record in batch.records:
+            sizes[destination(record.key)] += _size_of(record) + added_bytes
+        last, parts = result[-1] if result else None, parts + sizes
+        if (
+            last is not None
+            and (last.leader_epoch, last.compression) == (batch.leader_epoch, batch.compression)
+            and last.size_bytes + batch.size_bytes <= bytes_max
+            and RECORD_BATCH_HEADER_SIZE + max(parts.values()) <= JOINED_BYTES_MAX
+        ):
+            last.extend(batch)
+            last.sources += batch.sources
+            last.checksum = batch.checksum
+        else:
+            result.append(batch)
+            parts = sizes
     return result
 
 
@@ -264,7 +298,7 @@ def _join(
     `header` is that of the batch that has the records, if there is one."""
     stored = Compression.NONE if header is None else header.compression
     compression = stored if form.codec is None else form.codec
-    added_bytes = sum(HEADER_OVERHEAD_BYTES + len(name) + len(value or b"") for name, value in form.headers)
+    added_bytes = form.added_bytes
     origin = (-1, -1) if header is None else (header.partition_leader_epoch, header.crc)
     bytes_max = min(bytes_max, JOINED_BYTES_MAX)
     last = batches[-1] if batches and batches[-1].header is None else None

@@ -76,6 +76,8 @@ FIRST_RETRY_OF_MOVED_S = 0.1
 RETRY_OF_MOVED_S_MAX = 5.0
 # The `max_wait_ms` of a fetch while some partition has records to copy, so that idle brokers do not delay those.
 BEHIND_WAIT_MS = 10
+# While a backlog is sent, a round that begins this soon after the last one trusts its coordinator and leaders.
+FOLLOWING_S = 1.0
 # An oversized record gets extra time: SPEED_MARGIN times what the measured speed suggests, or ATTEMPT_GROWTH times its
 # longest failed attempt, whichever is more.
 SPEED_MARGIN = 2
@@ -201,6 +203,7 @@ class Rounds:
         self._form = Form(settings.codec, ((SITE_HEADER, name.encode()),) if settings.mirror_merge else ())
         # The monotonic time until which a few new records wait for more.
         self.linger_until_s = 0.0
+        self._follows_until_s = 0.0
         # The number of the last round in which each partition was served.
         self._served: dict[TopicPartition, int] = {}
         self._number = 0
@@ -254,6 +257,9 @@ class Rounds:
             if (found := self._committed(one, partitions[one], data, free_bytes)) is not None:
                 read[one] = found
                 free_bytes -= found.memory_bytes
+        if began_s < self._follows_until_s and any(found.batches for found in read.values()):
+            self._producer.follow_last()
+        self._follows_until_s = 0.0
         written = self._write_round(partitions, {one: found.batches for one, found in read.items() if found.batches})
         self._number += 1
         for one, found in read.items():
@@ -261,6 +267,7 @@ class Rounds:
         if written:
             is_behind = any(partitions[one].position < partitions[one].end for one in wanted)
             self.linger_until_s = 0.0 if is_behind else began_s + self._settings.linger_ms / 1000
+            self._follows_until_s = time.monotonic() + FOLLOWING_S if is_behind else 0.0
         return sum(batch.size_bytes for batches in written.values() for batch in batches)
 
     def _lingers(
@@ -324,8 +331,7 @@ class Rounds:
             sent.end = data.last_stable_offset if data.last_stable_offset >= 0 else data.high_watermark
             sent.high_watermark = data.high_watermark
             try:
-                bytes_max = min(sent.next_batch_bytes_max, self._portion.size_bytes)
-                return committed_batches(data, sent.position, bytes_max, self._form, free_bytes)
+                return committed_batches(data, sent.position, self._batch_bytes_max(sent), self._form, free_bytes)
             except KafkaError as error:
                 self._refuse(one, error)
         elif data.diverging_epoch.end_offset < sent.position:
@@ -333,6 +339,9 @@ class Rounds:
         else:  # only markers or aborted records were lost, which come after the records that were copied
             sent.leader_epoch = data.diverging_epoch.epoch
         return None
+
+    def _batch_bytes_max(self, sent: SentPartition) -> int:
+        return min(sent.next_batch_bytes_max, self._portion.size_bytes)
 
     def _skip_deleted(self, partition: TopicPartition, sent: SentPartition) -> None:
         """Skip to the local log start offset, because records were deleted here before they were copied."""
