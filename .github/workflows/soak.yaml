@@ -23,6 +23,7 @@ jobs:
           - all others
           - all planned-events
           - all failures
+          - all sites
           - all properties
           - all pythons
           - all lowest-versions

@@ -38,6 +38,7 @@ PARTS: dict[str, Sequence[str]] = {
     "others": [*VARIANTS, *(f"--ignore={folder}" for folders in FOLDERS.values() for folder in folders)],
     "planned-events": [*TABLE, *(name for name, event in EVENTS.items() if event.is_planned)],
     "failures": [*TABLE, *(name for name, event in EVENTS.items() if not event.is_planned)],
+    "sites": ["scripts/soak", "sites"],
     "properties": [*THOROUGH, "tests/protocol", "tests/wal", "tests/raft"],
     "pythons": ["scripts/test-elsewhere"],
     "lowest-versions": [".venv/bin/python", "scripts/check_lowest_versions.py"],

@@ -14,10 +14,8 @@ from __future__ import annotations
 
 import argparse
 import itertools
-import os
 import random
 import shutil
-import signal
 import sys
 import tempfile
 from pathlib import Path
@@ -25,8 +23,8 @@ from pathlib import Path
 from power.outages import limits_for, outages
 
 from laboratory.loop_disk import missing_for
+from soaks._mounts import continue_with_own_mounts
 
-IN_NAMESPACE = "MILLSTREAM_SOAK_HAS_OWN_MOUNTS"
 REPORT_EVERY = 25
 SYNCS = ("fast", "slow", "saturated")
 
@@ -43,11 +41,7 @@ def main() -> None:
     for filesystem, syncs in itertools.product(options.filesystem, options.syncs):
         if missing := missing_for(filesystem, limits_for(syncs)):
             sys.exit(f"power cuts with --filesystem {filesystem} --syncs {syncs} need {missing}")
-    if IN_NAMESPACE not in os.environ:
-        command = ["unshare", "--mount", sys.executable, *sys.orig_argv[1:]]
-        os.execvpe(command[0], command, {**os.environ, IN_NAMESPACE: "1"})
-    # Exit normally on SIGTERM, so that the nodes are stopped and the disks unmounted.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    continue_with_own_mounts()
     combinations = list(itertools.product(options.filesystem, options.nodes, options.flush, options.syncs))
     for seed, (filesystem, nodes, flush, syncs) in enumerate(combinations, options.seed):
         _soak(filesystem, nodes, flush, syncs, seed, cuts=-(-options.cuts // len(combinations)))

@@ -161,17 +161,22 @@ class Outages:
             self._disks[node_id].cut_power()
         for node_id in victims:
             self._cluster.nodes[node_id].kill()
-            self._disks[node_id].reboot()
-            # The kernel's boot id cannot change, so the one that the node has stored does.
-            if (stored := self._disks[node_id].path / BOOT_ID).exists():
-                with stored.open("r+") as file:
-                    file.write("earlier")
+            reboot(self._disks[node_id])
         self.cuts += 1
 
     def _is_in_sync(self) -> bool:
         self._cluster.wait_until_applied()
         partitions = [each for topic in self.workloads[0].client.topics(None) for each in topic.partitions]
         return all(each.leader_id >= 0 and len(each.isr_nodes) == len(each.replica_nodes) for each in partitions)
+
+
+def reboot(disk: LoopDisk) -> None:
+    """Let a node that starts on this disk find a machine that has restarted."""
+    disk.reboot()
+    # The kernel's boot id cannot change, so the one that the node has stored does.
+    if (stored := disk.path / BOOT_ID).exists():
+        with stored.open("r+") as file:
+            file.write("earlier")
 
 
 def _work(workload: Workload, ending: threading.Event) -> None:

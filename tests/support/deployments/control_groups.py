@@ -1,4 +1,4 @@
-"""A control group for a program that creates groups below it and leaves them, as systemd and the kubelet do."""
+"""Control groups: a memory limit for a node, and a group for a program that creates further ones, as systemd does."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
+from millstream.broker.platform.control_groups import group_directories
 from support.waiting import wait_until
 
 
@@ -33,6 +34,38 @@ def own_control_group(parents: Sequence[Path]) -> Iterator[str]:
                 if (parent / setting).exists():
                     (parent / name / setting).write_text((parent / setting).read_text())
         yield name
+
+
+class MemoryLimit:
+    """A control group whose processes the kernel kills above a limit."""
+
+    def __init__(self, group: Path) -> None:
+        self._group = group
+
+    @property
+    def launcher(self) -> list[str]:
+        """A command that runs its arguments in the group."""
+        return ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(self._group / "cgroup.procs")]
+
+    def kills(self) -> int:
+        events = next(each for name in ("memory.events", "memory.oom_control") if (each := self._group / name).exists())
+        words = events.read_text().split()
+        return int(words[words.index("oom_kill") + 1])
+
+
+@contextmanager
+def memory_limit(limit_bytes: int) -> Iterator[MemoryLimit]:
+    """The limit includes the page cache, and allows no swap. Needs root."""
+    if unified := next((each for each in hierarchies(["cgroup2"]) if (each / "memory.stat").exists()), None):
+        # In cgroup v2, a group with processes can give no limits to groups below it.
+        parent, limits = unified, {"memory.max": limit_bytes, "memory.swap.max": 0}
+    else:
+        parent = next(each for each in group_directories("memory", Path("/")) if (each / "memory.stat").exists())
+        limits = {"memory.limit_in_bytes": limit_bytes, "memory.swappiness": 0}
+    with own_control_group([parent]) as name:
+        for setting, value in limits.items():
+            (parent / name / setting).write_text(str(value))
+        yield MemoryLimit(parent / name)
 
 
 def _remove(group: Path) -> bool:

@@ -79,9 +79,12 @@ class Proxy:
         self._closed.set()
         for port in list(self.open_ports):
             self._refuse(port)
+        self.close_connections()
+        self._set_rules([])
+
+    def close_connections(self):
         for each in list(self._sockets):
             _shut_down(each)
-        self._set_rules([])
 
     # --- links between nodes ---
 
