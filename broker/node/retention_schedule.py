@@ -12,7 +12,7 @@ Retention deletes whole segments, so a segment takes at most a quarter of a limi
 | again and again while something holds a segment | an upload, a follower or a mirror can catch up at any time |
 
 All this goes by the node's clock, not by the timestamps of records. So an import of old records stays in one segment.
-Records that arrive after they have expired are left to the regular check.
+Records that arrive after they have expired are left to the regular check, unless later records expire first.
 """
 
 from __future__ import annotations
@@ -108,9 +108,8 @@ class RetentionSchedule:
             is_young = segment is log.active and log.config.is_tiered and 0 < self._ms_until_old(log) < LONG_MAX
             if is_young or self._ms_until_aged(log, index) > 0:
                 break
-            if segment.age_timestamp + _kept_ms(log) < log.disk.modified_ms(segment.log_path):
-                break
-            end_offset = log.segment_end_offset(index)
+            if segment.age_timestamp + _kept_ms(log) >= log.disk.modified_ms(segment.log_path) and segment.size_bytes:
+                end_offset = log.segment_end_offset(index)
         return end_offset
 
     def checked(self, log: PartitionLog) -> None:

@@ -51,8 +51,8 @@ CENTRE_PARTITIONS = 4
 OUTAGE_S = (1.0, 10.0)
 # A site without records may use this much of its disk, for its WAL and its reserve.
 IDLE_SHARE_MAX = 0.4
-# Only a failing run reaches this. A lost disk can leave a transaction open for a minute.
-DEADLINE_S = 300.0
+# Only a failing run reaches this. Records that a producer has delayed can wait five minutes for a retention check.
+DEADLINE_S = 400.0
 POLL_S = 0.5
 
 

@@ -135,6 +135,16 @@ def test_import_of_expired_records_is_left_to_the_regular_check(site):
     assert log.log_start_offset == 1
 
 
+def test_late_records_do_not_keep_later_ones_until_the_regular_check(site):
+    start(site, {"retention.ms": 4000})
+    send(site, build_batch([Record(0, now_ms(site) - 60_000, b"key", b"delayed by an outage")]))
+    site.world.run_for(3)
+
+    trickle(site, 12)
+
+    assert kept_s(site, logs(site)[0]) <= 8
+
+
 def test_new_limit_of_time_keeps_the_existing_segment_until_its_last_record_expires(site):
     start(site, {})
     trickle(site, 10)
