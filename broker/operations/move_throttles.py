@@ -67,11 +67,13 @@ class MoveThrottle:
         if self.as_kafkas_tool:
             remove_throttles(client, throttles(client))
         elif self.claims:
-            present = throttles(client, {name for kind, name, _ in self.claims if kind == ResourceType.TOPIC})
+            topics = {topic.name for topic in client.topics(None)}
             # A node that is down cannot show its rate, which limits nothing without the lists of replicas.
-            _alter(
-                client, {one: released(one, present[one], self.claims[one]) for one in self.claims if one in present}
-            )
+            names = {ResourceType.TOPIC.value: topics, ResourceType.BROKER.value: set(map(str, client.brokers()))}
+            claims = {one: claim for one, claim in self.claims.items() if one[1] in names[one[0]]}
+            present = throttles(client, {name for kind, name, _ in claims if kind == ResourceType.TOPIC})
+            # Also delete a setting that seems absent, because a broker may not show it yet.
+            _alter(client, {one: released(one, present.get(one), claim) for one, claim in claims.items()})
         self.claims = {}
 
     def _is_for_controller(self, client: Client) -> bool:

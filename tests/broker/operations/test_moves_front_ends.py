@@ -1,12 +1,13 @@
 """The throttle of a move ends with the move and leaves an operator's own one, whichever front end has set it."""
 
 import json
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import pytest
 from support.processes.console_client import CHANGED, ConsoleClient, text_of
 from support.processes.ports import free_ports
 from support.thread_node import ThreadNode
+from support.toolchains.browser import Tab
 from support.waiting import wait_until
 
 from millstream.broker.client.configs import Alterations, alter_configs
@@ -18,7 +19,6 @@ from millstream.broker.extensions.console.cluster.moves_page import RunningMoves
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta, decode_snapshot, encode_snapshot
 from millstream.broker.operations.move_throttles import MoveThrottle, remove_throttles
 from millstream.broker.operations.placement import Move
-from millstream.broker.tools.cli.kafka_tools.invocation import KafkaTool, running_as
 from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ResourceType
 
@@ -60,11 +60,16 @@ def node(shared_node):
 
 
 @pytest.fixture
-def apply_file(node, message, tmp_path):
-    """Runs a command with a file that moves away-0 to node 1, which cannot copy it."""
+def file(tmp_path):
+    """Moves away-0 to node 1, which cannot copy it."""
     file = tmp_path / "plan.json"
     file.write_text(json.dumps({"version": 1, "partitions": [{"topic": "away", "partition": 0, "replicas": [1]}]}))
-    return lambda command, *words: message("partitions", command, str(file), *words, "-b", node.bootstrap)
+    return str(file)
+
+
+@pytest.fixture
+def apply_file(node, message, file):
+    return lambda command, *words: message("partitions", command, file, *words, "-b", node.bootstrap)
 
 
 @pytest.fixture(params=["command", "console", "console, later"])
@@ -132,15 +137,15 @@ def test_console_removes_a_throttle_of_no_move_only_after_a_confirmation(node):
     assert (shown.confirm(), throttles(node)) == (CHANGED, {})
 
 
-def test_throttle_of_kafkas_tool_stays_until_that_tool_removes_all(node, apply_file):
+def test_throttle_of_kafkas_tool_stays_until_that_tool_removes_all(node, message, file):
+    tool = ("kafka-reassign-partitions", "--bootstrap-server", node.bootstrap, "--reassignment-json-file", file)
     set_own(node, OWN)
-    with running_as(KafkaTool("kafka-reassign-partitions", [])):
-        apply_file("apply", "--throttle", "1000")
-        reassign(node.client, {("away", 0): None})
-        apply_file("status", "--preserve-throttles")
-        assert throttles(node)[BROKER, "1", RATE] == "1000"
+    message(*tool, "--execute", "--throttle", "1000")
+    reassign(node.client, {("away", 0): None})
+    message(*tool, "--verify", "--preserve-throttles")
+    assert throttles(node)[BROKER, "1", RATE] == "1000"
 
-        apply_file("status")
+    message(*tool, "--verify")
 
     assert throttles(node) == {}
 
@@ -238,3 +243,20 @@ def test_below_level_36_only_who_has_set_a_throttle_ends_it(tmp_path, monkeypatc
         assert throttles(node)[BROKER, "1", RATE] == "2000"
         reassign(node.client, {("away", 0): None})
         wait_until(lambda: throttles(node) == own)
+
+
+@pytest.mark.toolchain
+def test_open_page_follows_the_moves_and_keeps_a_chosen_speed(node):
+    with closing(Tab()) as tab:
+        tab.open(f"{node.console.url}/moves")
+        reassign(node.client, {("away", 0): [1]}, throttle=1000)
+        tab.see("Each node copies up to 1.0 KB per second")
+
+        tab.choose("[name=throttle]", "5000000")
+        tab.see("These numbers stand still")
+        tab.go("Set")
+        tab.see("Each node copies up to 5.0 MB per second")
+
+        reassign(node.client, {("away", 0): None})
+        tab.see("No partition is moving")
+        assert tab.texts("[name=throttle]") == []

@@ -21,7 +21,9 @@ def new_throttle() -> MoveThrottle:
 
 def end_throttle(client: Client) -> None:
     """For a command that has not started the moves, when none is left."""
-    new_throttle().end(client)
+    if (throttle := new_throttle()).as_kafkas_tool:
+        throttle.end(client)
+        return
     # A user who may not read the settings gets no note.
     with suppress(KafkaError):
         if left := throttles(client):
