@@ -67,7 +67,7 @@ class MoveThrottle:
         if self.as_kafkas_tool:
             remove_throttles(client, throttles(client))
         elif self.claims:
-            topics = {topic.name for topic in client.topics(None)}
+            topics = {topic.name or "" for topic in client.topics(None)}
             # A node that is down cannot show its rate, which limits nothing without the lists of replicas.
             names = {ResourceType.TOPIC.value: topics, ResourceType.BROKER.value: set(map(str, client.brokers()))}
             claims = {one: claim for one, claim in self.claims.items() if one[1] in names[one[0]]}
