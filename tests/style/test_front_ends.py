@@ -23,9 +23,6 @@ CHANGES = {
 }
 # The files that do not use an operation yet. Add none.
 REMAINING = {
-    "topics and settings": {
-        "broker/extensions/setup/removing.py",
-    },
     "transactions": {
         "broker/extensions/setup/removing.py",
     },

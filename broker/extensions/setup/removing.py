@@ -6,15 +6,16 @@ from collections.abc import Sequence
 
 from millstream.broker.client.acls import only
 from millstream.broker.client.client import Client
-from millstream.broker.client.configs import Alterations, alter_configs
+from millstream.broker.client.configs import Alterations
 from millstream.broker.client.errors import check
 from millstream.broker.client.mirrors import DeleteMirror, Outcome, send_command
 from millstream.broker.client.quotas import comparable, describe_quotas
-from millstream.broker.client.topics import delete_topics
 from millstream.broker.client.users import describe_users
 from millstream.broker.extensions.setup.description import Setup
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.operations.access import AccessChange
+from millstream.broker.operations.settings import settings_change
+from millstream.broker.operations.topics import deletion
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.transaction_states import ListTransactionsRequest, ListTransactionsResponse
@@ -49,7 +50,7 @@ def remove_settings(client: Client, image: MetadataImage, setup: Setup) -> None:
         wanted = setup.groups[name].settings if kind is ResourceType.GROUP and name in setup.groups else {}
         others = [key for key in image.resource_configs(kind, name) if key not in wanted]
         if others:
-            alter_configs(client, kind, name, Alterations(delete=others), validate_only=False)
+            settings_change(kind, name, Alterations(delete=others)).apply(client)
 
 
 def end_transactions(client: Client) -> None:
@@ -71,7 +72,7 @@ def end_transactions(client: Client) -> None:
 
 def remove_topics(client: Client, image: MetadataImage, topics: Sequence[str]) -> None:
     """Delete these topics, and then all mirrors, which would create theirs again."""
-    for result in delete_topics(client, topics) if topics else ():
-        check(result.error_code, result.error_message, about=f"topic {result.name}")
+    if topics:
+        deletion(topics).apply_all(client)
     for name in image.mirrors:
         send_command(client, DeleteMirror(name), Outcome)

@@ -53,7 +53,7 @@ def test_setting_opens_with_its_value_and_is_lowered_after_a_confirmation(node, 
 
     tab.fill(VALUE, "2d")
     tab.click("Change")
-    tab.see("about 2 of its 2 offsets", within="dialog")
+    tab.see("loses 2 of its 2 offsets now", within="dialog")
     tab.click("Cancel")
     assert node.services.metadata.image.topic_configs(topic) == settings
     tab.click("Change")
