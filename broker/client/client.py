@@ -88,6 +88,8 @@ class Client:
         self._connections: dict[Address, Connection] = {}
         self._brokers: dict[int, Address] = {}
         self._leaders: dict[TopicPartition, int] = {}
+        # By topic, as the last Metadata response with its partitions had them.
+        self.partition_counts: dict[str, int] = {}
         # Whether this client has ever connected to a broker. Until it has, connection errors are not retried, because
         # the address is probably wrong.
         self._has_connected = False
@@ -274,6 +276,8 @@ class Client:
         response = connection.send(MetadataRequest(topics=wanted, allow_auto_topic_creation=create), MetadataResponse)
         self._brokers = {broker.node_id: (broker.host, broker.port) for broker in response.brokers}
         for topic in response.topics:
+            if topic.partitions:
+                self.partition_counts[topic.name or ""] = len(topic.partitions)
             for partition in topic.partitions:
                 self._leaders[topic.name or "", partition.partition_index] = partition.leader_id
         return response

@@ -7,19 +7,23 @@ is placed again: with the partitioner that the topic proves, or else the export,
 The first of these gives the partition count of an export:
 
 1. its lines
-2. a topic of its name in this cluster, other than the target
-3. a partition that the target lacks, or several keys that fit a usual partitioner only with another count
+2. a topic of its name in this cluster, other than the target, that has its keys in the same partitions
+3. a partition that the target lacks, or many keys that all fit a usual partitioner, but only with another count
 
 Otherwise it counts as the same, so the copy of a topic whose producers choose partitions is exact.
+
+The source can have a key in two partitions, which an export lists in any order. If they merge in a compacted topic, a
+record is left out that would replace a newer one from the other partition.
 """
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_right
 from collections.abc import Callable, Container
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cache, cached_property
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -28,11 +32,16 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.new_records import NewRecords
 from millstream.broker.client.producer import Producer
 from millstream.broker.operations.old_records import TopicRetentionCheck
-from millstream.broker.operations.partitioners import KEYS_MIN, Partitioner, Sample, TopicKeys, proof_of
+from millstream.broker.operations.partitioners import Partitioner, Sample, TopicKeys, compacts, proof_of
 from millstream.protocol import KafkaError
 
 # How many keys of an export are examined.
 EXPORT_KEYS_MAX = 400
+# Chosen partitions must look like those of another count only once in so many times.
+OTHER_COUNT_ODDS_MIN = 1_000_000
+# The memory for the newest timestamps of merged keys, and what each needs beside its key. Further keys are not checked.
+MERGED_BYTES_MAX, MERGED_ENTRY_BYTES = 256 * 1024 * 1024, 200
+SUPERSEDED = "older records of keys with two partitions are left out, so that compaction keeps the newest ones"
 MOVED = "the records are from a topic with another number of partitions, so the keys have chosen the partitions"
 
 
@@ -47,12 +56,14 @@ class Origin(NamedTuple):
 class Wish:
     """`keeps_partitions` turns the rule for exports off. `note` gets a sentence if that rule moves keys.
 
-    `unreadable` are topics whose keys the user is known to have no permission for."""
+    `unreadable` are topics whose keys the user is known to have no permission for. `is_compacted` describes a topic
+    that no client can ask about."""
 
     partitioner: Partitioner | None = None
     keeps_partitions: bool = False
     note: Callable[[str], None] = lambda sentence: None
     unreadable: Container[str] = ()
+    is_compacted: bool = False
 
 
 class Placement:
@@ -67,12 +78,15 @@ class Placement:
         self._exported: Sample = set()
         self._examined_count = 0
         self._moves_with: Partitioner | None = None
+        self._merge = _Merge(wish.note)
 
     def place(self, records: NewRecords) -> NewRecords:
         """Set `origin` before, if the records are exported. Raises UnknownPartition."""
         partitioner = self._wish.partitioner
         if self.origin is not None and not self._wish.keeps_partitions:
             partitioner = partitioner or self._moves_with or self._judge_export(records)
+            if partitioner is not None and self._is_compacted:
+                records = self._merge.without_superseded(records)
             if records.first_outside(self._count) is not None:
                 records = records._replace(partitions=[each and each % self._count for each in records.partitions])
         if partitioner is not None:
@@ -83,36 +97,50 @@ class Placement:
 
     def _judge_export(self, records: NewRecords) -> Partitioner | None:
         """The partitioner that places all keys from this block on. None if the block keeps its partitions."""
-        if self._source_count == self._count or not any(records.keys):
+        assert self.origin is not None
+        source_count = self.origin.partition_count or 0
+        # The first line may not speak for the others: its topic can have grown, or be one of several.
+        is_other = source_count not in (0, self._count) or records.first_outside(self._count) is not None
+        if (source_count and not is_other) or not any(records.keys):
             return None
-        is_other = self._source_count > 0 or records.first_outside(self._count) is not None
         if room := EXPORT_KEYS_MAX - self._examined_count:
             pairs = zip(records.keys, records.partitions, strict=True)
             found = list(islice(((key, at) for key, at in pairs if key and at is not None and at >= 0), room))
             self._exported.update(found)
             self._examined_count += len(found)
-            is_other = is_other or self._keys_show_other_count()
+            is_other = is_other or self._shows_other_count()
         if not is_other:
             return None
-        proof = (self._keys and self._keys.proof) or proof_of(self._exported, self._source_count)
-        if proof is None and self.origin and (source := self._keys_of(self.origin.topic, self._local_count)):
+        proof = (self._keys and self._keys.proof) or proof_of(self._exported, source_count)
+        if proof is None and (source := self._local_source()):
             proof = source.proof  # the first block of a pipe can have few keys
         self._moves_with = proof.partitioner if proof else Partitioner.JAVA
         self._wish.note(MOVED)
         return self._moves_with
 
-    def _keys_show_other_count(self) -> bool:
-        if len(self._exported) < KEYS_MIN or any(each.fits(self._exported, self._count) for each in Partitioner):
-            return False
-        if proof := proof_of(self._exported, self._count):
-            return proof.partition_count != self._count
-        seen_count = 1 + max(at for _, at in self._exported)
-        return any(each.fits(self._exported, seen_count) for each in Partitioner)
+    def _shows_other_count(self) -> bool:
+        if self._local_source():
+            return self._local_count != self._count
+        proof = proof_of(self._exported, self._count)
+        return (
+            proof is not None
+            and proof.strength >= math.log(OTHER_COUNT_ODDS_MIN)
+            and proof.partitioner.fits(self._exported, proof.partition_count)
+            and not proof.partitioner.fits(self._exported, self._count)
+        )
+
+    def _local_source(self) -> TopicKeys | None:
+        """The name alone proves nothing, because clusters of one team have the same names."""
+        return self._local_keys if self._local_keys and self._local_keys.agrees_with(self._exported) else None
 
     @cached_property
-    def _source_count(self) -> int:
-        """0 if it is unknown."""
-        return (self.origin and self.origin.partition_count) or self._local_count
+    def _local_keys(self) -> TopicKeys | None:
+        return self._keys_of(self.origin.topic, self._local_count) if self.origin and self._local_count else None
+
+    @cached_property
+    def _is_compacted(self) -> bool:
+        """False if that is unknown."""
+        return bool(compacts(self._client, self._topic)) if self._client else self._wish.is_compacted
 
     @cached_property
     def _local_count(self) -> int:
@@ -127,6 +155,38 @@ class Placement:
         if self._client is None or topic in self._wish.unreadable:
             return None
         return TopicKeys(self._client, topic, partition_count)
+
+
+class _Merge:
+    """The source partition and the timestamp of each key's last record."""
+
+    def __init__(self, note: Callable[[str], None]) -> None:
+        self._note = cache(note)
+        self._last: dict[bytes, tuple[int | None, int]] = {}
+        self._size_bytes = self._number = 0
+
+    def without_superseded(self, records: NewRecords) -> NewRecords:
+        if not records.numbers:
+            return records
+        if records.numbers[0] <= self._number:  # a file is read again after its trial
+            self._last, self._size_bytes = {}, 0
+        self._number = records.numbers[-1]
+        if all(are_kept := list(map(self._keeps, records.keys, records.partitions, records.timestamps))):
+            return records
+        self._note(SUPERSEDED)
+        return records.where(are_kept)
+
+    def _keeps(self, key: bytes | None, partition: int | None, timestamp: int | None) -> bool:
+        if key is None or timestamp is None or timestamp < 0:
+            return True
+        if (last := self._last.get(key)) is None:
+            self._size_bytes += len(key) + MERGED_ENTRY_BYTES
+            if self._size_bytes > MERGED_BYTES_MAX:
+                return True
+        elif partition != last[0] and timestamp < last[1]:
+            return False
+        self._last[key] = partition, timestamp
+        return True
 
 
 class Import(Producer):

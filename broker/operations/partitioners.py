@@ -118,6 +118,15 @@ def _divergence(share: float, by_chance: float) -> float:
     return sum(found * math.log(found / expected) for found, expected in pairs if found) if share > by_chance else 0.0
 
 
+def compacts(client: Client, topic: str) -> bool | None:
+    """None if the settings of the topic cannot be read."""
+    try:
+        found = describe_configs(client, ResourceType.TOPIC, topic, keys=["cleanup.policy"])
+    except (ClientError, KafkaError):
+        return None
+    return any("compact" in (each.value or "") for each in found)
+
+
 class TopicKeys:
     """The keys of an existing topic. Each sample is read once, when it is first needed."""
 
@@ -127,11 +136,16 @@ class TopicKeys:
 
     @cached_property
     def newest(self) -> Sample:
-        return self._sample(is_newest=True)
+        return self._sample(is_newest=True) if self._count > 1 else set()
 
     @cached_property
     def proof(self) -> Proof | None:
         return proof_of(self.newest, self._count)
+
+    def agrees_with(self, sample: Sample) -> bool:
+        """Whether the topic has some of these keys, and each of them in the same partition."""
+        shared = [at in self._places[key] for key, at in sample if key in self._places]
+        return bool(shared) and all(shared)
 
     def place(self, records: NewRecords) -> NewRecords:
         """Place the keys that have no partition. Raises UnknownPartition."""
@@ -189,17 +203,11 @@ class TopicKeys:
 
     @cached_property
     def _is_compacted(self) -> bool:
-        try:
-            found = describe_configs(self._client, ResourceType.TOPIC, self._topic, keys=["cleanup.policy"])
-        except (ClientError, KafkaError):
-            return True  # the user may not read the settings
-        return any("compact" in (each.value or "") for each in found)
+        return compacts(self._client, self._topic) is not False
 
     def _sample(self, *, is_newest: bool) -> Sample:
         client = self._client
         keys: Sample = set()
-        if self._count < 2:
-            return keys
         with suppress(ClientError, KafkaError):  # the keys that have arrived must do
             led = client.with_leader((self._topic, index) for index in range(self._count))
             firsts, ends = first_offsets(client, led), end_offsets(client, led)

@@ -35,5 +35,5 @@ def line_parser(kind, encoders=NO_SCHEMAS, *, escape="add --as-written", warn=pr
     return parse
 
 
-def printed(printer, record, topic="orders", partition=3):
-    return printer(Block(topic, partition, RecordColumns.of([record])))
+def printed(printer, record, topic="orders", partition=3, count=4):
+    return printer(Block(topic, partition, RecordColumns.of([record]), count))

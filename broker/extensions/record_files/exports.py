@@ -37,5 +37,5 @@ def origin_of(line: bytes) -> Origin | None:
     if not is_exported(line):
         return None
     fields = read_exactly(line.decode("utf-8-sig", "replace"))
-    count = fields.get("partition_count")  # only the console's downloads have it
+    count = fields.get("partition_count")  # kcat does not print it
     return Origin(str(fields["topic"]), count if type(count) is int and count > 0 else None)

@@ -24,9 +24,10 @@ from millstream.protocol.records import Header
 _encode = msgspec.json.Encoder().encode
 
 
-def json_lines(block: Block, decode: Decode, **more: int) -> bytes:
-    """Each line has the topic, the partition, `more`, and the fields of its record."""
-    records, start = block.records, write_exactly({"topic": block.topic, "partition": block.partition, **more})
+def json_lines(block: Block, decode: Decode) -> bytes:
+    """Each line has the topic, the partition, the partition count, and the fields of its record."""
+    place = {"topic": block.topic, "partition": block.partition, "partition_count": block.partition_count}
+    records, start = block.records, write_exactly(place)
     fields = b', "offset": %d, "timestamp": %d, "key%b": %b, "value%b": %b, "headers": [%b]}\n'
     columns: list[Sequence[object]] = [
         records.offsets,

@@ -21,11 +21,12 @@ _LINE_PARTS = re.compile(r"[^\n\t]+")
 
 
 class Block(NamedTuple):
-    """Records of one partition."""
+    """Records of one partition. `partition_count` is that of their topic."""
 
     topic: str
     partition: int
     records: RecordColumns
+    partition_count: int
 
     def data(self, side: Side) -> list[bytes | None]:
         return self.records.keys if side == "key" else self.records.values

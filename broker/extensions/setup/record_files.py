@@ -139,7 +139,7 @@ def read_records(
         except TooOld as error:
             refuse(InvalidLine(error.number, str(error)))
 
-    for lines, records in _parsed(file, encoders, partitions, warnings.append, refuse):
+    for lines, records in _parsed(file, encoders, partitions, warnings.append, refuse, compacts=is_compacted(settings)):
         placed = []
         texts = dict(zip(lines.numbers, lines.texts, strict=True))
         for number, key, value, headers, partition, timestamp in zip(*records, strict=True):
@@ -178,13 +178,15 @@ def _parsed(
     partitions: int,
     warn: Callable[[str], None],
     refuse: Callable[[InvalidLine], None],
+    *,
+    compacts: bool = False,
 ) -> Iterator[tuple[Lines, NewRecords]]:
     """Yield each block of the file with its records."""
     escape = None if file.is_as_written else _ESCAPE
     reporter = Reporter(
         lambda number, text: warn(f"{Place(file.path, number)}: {text}"), refuse, escape, _SCHEMA_ADVICE
     )
-    placement = Placement(partitions, Wish(file.partitioner, file.is_as_written))
+    placement = Placement(partitions, Wish(file.partitioner, file.is_as_written, is_compacted=compacts))
     parse = placing(file.format.parser(reporter, encoders, ValueRules(file.key_separator)), placement)
     is_json, has_schema = file.format is InputFormat.JSON, encoders.value is not None
     checks = LineChecks(

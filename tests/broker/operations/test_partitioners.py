@@ -158,7 +158,7 @@ def test_exported_keys_go_where_their_producer_writes_them_next(partitioner, blo
 
 @pytest.mark.parametrize(
     ("count", "source_count", "moves"),
-    [(3, None, False), (6, None, False), (3, 3, False), (6, 3, True), (2, None, True)],
+    [(3, None, False), (6, None, False), (3, 3, False), (6, 3, True), (2, None, True), (2, 2, True)],
 )
 def test_export_with_chosen_partitions_moves_only_if_the_count_is_known_to_differ(count, source_count, moves):
     found, notes = imported(block(KEYS, partition_of=lambda key: KEYS.index(key) % 3), count, source_count)
@@ -167,8 +167,30 @@ def test_export_with_chosen_partitions_moves_only_if_the_count_is_known_to_diffe
     assert notes == moves
 
 
-@pytest.mark.parametrize(("keys", "moves"), [(KEYS[:1], False), (KEYS[:2], False), (KEYS[:4], True)])
-def test_one_or_two_keys_do_not_show_the_partition_count_of_an_export(keys, moves):
-    found, _ = imported(block(keys, partition_of=lambda key: 0), 50)
+@pytest.mark.parametrize("size", [1, 2, 4, 50, len(KEYS)])
+@pytest.mark.parametrize("count", [2, 3, 50])
+def test_export_that_begins_with_a_chosen_partition_keeps_it(size, count):
+    export = block(KEYS, partition_of=lambda key: int(KEYS.index(key) >= size))
 
-    assert list(found.values()) == (homes(JAVA, keys, 50) if moves else [0] * len(keys))
+    assert imported(export, count, block_size=size) == (dict(zip(KEYS, export.partitions, strict=True)), 0)
+
+
+@pytest.mark.parametrize("is_source", [True, False])
+def test_local_topic_shows_the_count_of_an_export_only_if_it_has_its_keys(node, topic, is_source):
+    create_topic(node.client, topic, partitions=1)
+    create_topic(node.client, copy := f"{topic}-copy", partitions=3)
+    write(node, topic, KEYS[:9] if is_source else KEYS[9:20])
+    placement = Placement(3, Wish(), node.client, copy)
+    placement.origin = Origin(topic, None)
+
+    found = partitions_of(placement.place(block(KEYS[:9], partition_of=lambda key: 0)), 3)
+
+    assert found == (homes(JAVA, KEYS[:9], 3) if is_source else [0] * 9)
+
+
+def test_trial_of_a_file_leaves_out_no_record_that_is_in_order():
+    export = NewRecords.of([NewRecord(1, b"k", b"old", (), 0, 5), NewRecord(2, b"k", b"new", (), 1, 6)])
+    placement = Placement(3, Wish(is_compacted=True))
+    placement.origin = Origin("source", 2)
+
+    assert placement.place(export).values == placement.place(export).values == [b"old", b"new"]

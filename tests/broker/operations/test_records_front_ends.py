@@ -141,6 +141,24 @@ def test_export_into_as_many_partitions_keeps_chosen_ones(node, ends, topic, fro
     assert ends.places(copy) == ends.places(topic)
 
 
+@pytest.mark.parametrize(
+    ("policy", "count", "kept"), [("compact", 3, "abcfg"), ("delete", 3, "abcdefg"), ("compact", 2, "abcdefg")]
+)
+@pytest.mark.parametrize("front_end", IMPORT)
+def test_older_record_of_a_split_key_does_not_replace_the_newer_one(node, ends, topic, front_end, policy, count, kept):
+    node.create(topic, partitions=count, configs={"cleanup.policy": policy, "retention.ms": "-1"})
+    rows = [("k", 0, 9), ("k", 0, 5), ("other", 0, 1), ("k", 1, 2), ("k", 1, 3), ("other", 1, 2), ("other", 1, 1)]
+    fields = {"topic": "elsewhere", "partition_count": 2, "offset": 0, "headers": []}
+    lines = [
+        json.dumps({**fields, "key": key, "partition": at, "timestamp": NOW_MS - 10 + time_ms, "value": value})
+        for value, (key, at, time_ms) in zip("abcdefg", rows, strict=True)
+    ]
+
+    IMPORT[front_end](ends, topic, "\n".join(lines))
+
+    assert b"".join(sorted(each.value for each in ends.cluster.records(topic))) == kept.encode()
+
+
 @pytest.mark.parametrize("front_end", ["command", "console"])
 def test_export_follows_the_keys_that_the_target_has(node, ends, topic, front_end):
     fill(node, topic, Partitioner.JAVA, 2)

@@ -225,14 +225,13 @@ def _json_lines(
             return None
         return list(map(partial(decode_one, side), block.data(side), block.records.headers))
 
-    more = {"partition_count": len(topic.partitions)} if len(topic.partitions) > 1 else {}
     records = RecordColumns.of(each.record for each in found)
     # Compressed records can be far larger than a response, so each block has about the size of a part.
     sizes = accumulate(size_of(each.record) for each in found)
     start = 0
     for _, group in groupby(size // PART_BYTES for size in sizes):
         end = start + len(list(group))
-        yield json_lines(Block(topic.name, found[0].partition, records[start:end]), decode_all, **more)
+        yield json_lines(Block(topic.name, found[0].partition, records[start:end], len(topic.partitions)), decode_all)
         start = end
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import signal
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from typing import TYPE_CHECKING, Protocol
 
@@ -61,7 +61,7 @@ def print_topic(client: Client, wanted: Wanted, properties: Properties, output: 
         ended_like_ctrl_c() if waits else nullcontext(),
     ):
         batches = subscription.batches(creates_topic=creates_topic) if waits else subscription.existing_batches(topics)
-        output.print_all(batches, subscription.progress, pipe)
+        output.print_all(batches, subscription.progress, pipe, client.partition_counts)
         if pipe is not None:
             pipe.counts_after_close |= output.has_reached_limit  # the user has chosen the number of records
             pipe.wait(END_STALL_S_MAX)
@@ -130,7 +130,9 @@ class Output:
         """For a group: SIGTERM, which service managers send, also commits what was printed."""
         self._interrupts.install(signal.SIGINT, signal.SIGTERM)
 
-    def print_all(self, batches: Batches, progress: Progress, pipe: OutputPipe | None) -> None:
+    def print_all(
+        self, batches: Batches, progress: Progress, pipe: OutputPipe | None, partition_counts: Mapping[str, int]
+    ) -> None:
         out, limit = sys.stdout.buffer, self._limit
         if limit == 0:
             return
@@ -152,7 +154,7 @@ class Output:
                 if not found:
                     continue
                 taken = found if limit is None else found[: limit - self.count]
-                lines = self._printer(Block(topic, partition, taken))
+                lines = self._printer(Block(topic, partition, taken, partition_counts.get(topic, 0)))
                 with self._interrupts.deferred():
                     with pipe.writing((topic, partition), taken.offsets[0], len(lines)) if pipe else nullcontext():
                         out.write(lines)

@@ -88,7 +88,7 @@ def test_name_that_is_given_twice_is_refused(line):
 
 @given(st.lists(RECORDS, min_size=1, max_size=3))
 def test_export_is_that_of_pythons_json_and_takes_the_fast_path_back(records):
-    lines = json_lines(Block("t", 2, RecordColumns.of(records)), no_schema, partition_count=3).split(b"\n")[:-1]
+    lines = json_lines(Block("t", 2, RecordColumns.of(records), 3), no_schema).split(b"\n")[:-1]
 
     for line, record in zip(lines, records, strict=True):
         place = {"topic": "t", "partition": 2, "partition_count": 3, "offset": record.offset}

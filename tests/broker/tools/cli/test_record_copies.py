@@ -111,7 +111,9 @@ def test_copied_topic_is_equal(
 def write_lines(path: Path, topic: str, found: dict[int, list[Record]]) -> None:
     """What `millstream consume --json` prints. Its own output goes to the stdout of this process."""
     printer = formatter(Format.JSON, "")
-    lines = [printed(printer, record, topic, partition) for partition, kept in found.items() for record in kept]
+    lines = [
+        printed(printer, record, topic, partition, PARTITIONS) for partition, kept in found.items() for record in kept
+    ]
     path.write_bytes(b"".join(lines))
 
 

@@ -133,6 +133,7 @@ def test_json_uses_base64_when_bytes_are_not_utf_8() -> None:
     assert json.loads(printed(formatter(Format.JSON, ""), RECORD)) == {
         "topic": "orders",
         "partition": 3,
+        "partition_count": 4,
         "offset": 7,
         "timestamp": 1700000000123,
         "key": "key",
