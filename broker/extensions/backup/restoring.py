@@ -13,6 +13,7 @@ from pathlib import Path
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
 from millstream.broker.controller.mirrors import decide_mirror_change, pauses_after_restore
+from millstream.broker.controller.move_throttles import decide_speed
 from millstream.broker.extensions.backup.combining import Source, choose_replicas, combine
 from millstream.broker.extensions.backup.completeness import (
     Completeness,
@@ -134,7 +135,7 @@ def check_backup(
         checked.deleted = sorted(name for topic_id, name in topics.items() if topic_id not in image.topics_by_id)
     checked.left_out = left_out_of_backup(image, gaps.lacking)
     if as_new_cluster:
-        if any(each.settings.get("mirror.direction") == "out" for each in image.mirrors.values()):
+        if any(each.is_outgoing for each in image.mirrors.values()):
             checked.left_out.append("outgoing mirrors")
         checked.chosen = choose_replicas(image, checked.sources, checked.segment_ends)
         checked.missing = [name for name in gaps.lacking if name not in checked.chosen]
@@ -366,6 +367,7 @@ def with_replicas_on(nodes: list[int], cluster_id: str, image: MetadataImage) ->
                     last_directory=b"",
                 )
             )
+    delta.replay_all(decide_speed(0, image, list(image.topics_by_name))[0])  # no partition moves any more
     delta.replay_all(_end_mirrors(image))
     if has_used_tiering(image):
         delta.replay_all(new_owner_records(image, cluster_id.encode()))
@@ -377,9 +379,7 @@ def _end_mirrors(image: MetadataImage) -> list[MetadataRecord]:
 
     The original cluster may still run, so the restored one must not write to the same targets."""
     records: list[MetadataRecord] = [
-        RemoveMirrorRecord(name)
-        for name, each in image.mirrors.items()
-        if each.settings.get("mirror.direction") == "out"
+        RemoveMirrorRecord(name) for name, each in image.mirrors.items() if each.is_outgoing
     ]
     for pause in pauses_after_restore(image):
         records += decide_mirror_change(image, BrokerConfig.from_properties({}), pause, new_uuid)[0]
