@@ -6,7 +6,7 @@ same settings, so each one that a move changes gets a `Claim`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from millstream.protocol.config_numbers import ResourceType
@@ -54,6 +54,13 @@ def released(setting: Setting, present: str | None, claim: Claim) -> str | None:
         return present
     added = _entries(claim.value).keys() - _entries(claim.former).keys()
     return ",".join(each for each in _entries(present) if each not in added) or None
+
+
+def without_partitions(replicas: str, partitions: Collection[int]) -> str | None:
+    """A list of throttled replicas without those of these partitions."""
+    numbers = set(map(str, partitions))
+    kept = [each for each in _entries(replicas) if each.partition(":")[0] not in numbers]
+    return replicas if len(kept) == len(_entries(replicas)) else ",".join(kept) or None
 
 
 def _entries(replicas: str | None) -> dict[str, None]:

@@ -1,12 +1,12 @@
 """The throttle of moves, which ends with them and leaves an operator's own throttle as it was.
 
 From `metadata.version` 36 on, the controller sets and ends it. In other clusters, only the program that has set a
-throttle knows that it is a move's, so no other one removes it.
+throttle knows that it is a move's. Another one removes it only if the user names the moved partitions.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import Alterations, alter_configs, describe_configs, describe_topics_configs
@@ -19,10 +19,11 @@ from millstream.broker.config.move_throttles import (
     claimed,
     released,
     throttle_settings,
+    without_partitions,
 )
 from millstream.broker.operations.placement import Move
 from millstream.broker.topic_names import name_some
-from millstream.protocol import KafkaError
+from millstream.protocol import KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 
 
@@ -88,6 +89,20 @@ class MoveThrottle:
         }
         self.claims |= claims
         _alter(client, {setting: claim.value for setting, claim in claims.items()})
+
+
+def end_throttle_of(client: Client, moved: Collection[TopicPartition]) -> None:
+    """Where no controller does so, end the throttle of these partitions. The rates go with the last throttled one."""
+    if controller_ends_throttles(client):
+        return
+    present = throttles(client)
+    lists = {
+        one: without_partitions(value, {index for topic, index in moved if topic == one[1]})
+        for one, value in present.items()
+        if one[0] == ResourceType.TOPIC
+    }
+    if changed := {one: value for one, value in lists.items() if value != present[one]}:
+        _alter(client, changed if any(lists.values()) else dict.fromkeys(present))
 
 
 def throttles(client: Client, topics: Iterable[str] | None = None) -> dict[Setting, str]:

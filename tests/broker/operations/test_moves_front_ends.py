@@ -14,6 +14,7 @@ from millstream.broker.client.configs import Alterations, alter_configs
 from millstream.broker.client.reassignments import controller_ends_throttles, reassign, running_moves
 from millstream.broker.client.topics import delete_topic
 from millstream.broker.config.move_throttles import THROTTLED_RATES, THROTTLED_REPLICAS
+from millstream.broker.extensions.backup.restoring import with_replicas_on
 from millstream.broker.extensions.console.cluster import move_limits
 from millstream.broker.extensions.console.cluster.moves_page import RunningMoves, moves_page
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta, decode_snapshot, encode_snapshot
@@ -87,7 +88,11 @@ def start(request, node, apply_file):
 
 
 def throttles(node):
-    configs = node.services.metadata.image.configs
+    return throttles_in(node.services.metadata.image)
+
+
+def throttles_in(image):
+    configs = image.configs
     return {(*each, key): value for each in configs for key, value in configs[each].items() if "throttled" in key}
 
 
@@ -190,6 +195,41 @@ def test_snapshot_keeps_which_throttle_belongs_to_a_move(node):
 
     assert delta.complete(1).move_throttles == image.move_throttles
     assert image.move_throttles[BROKER, "1", RATE] == ("1000", "77")
+
+
+def test_new_cluster_from_a_backup_has_no_throttle_of_a_move(node):
+    set_own(node, OWN)
+    reassign(node.client, {("away", 0): [1]}, throttle=1000)
+
+    restored = with_replicas_on([1], "new", node.services.metadata.image)
+
+    assert (throttles_in(restored), restored.move_throttles) == (OWN, {})
+
+
+@pytest.mark.parametrize("own", [{}, {(TOPIC, "orders", LIST): "*", (TOPIC, "away", LIST): "10:7"}])
+def test_status_ends_the_throttle_of_its_file_if_no_controller_does(node, apply_file, monkeypatch, own):
+    monkeypatch.setattr("millstream.broker.metadata.features.MOVE_THROTTLES_MIN_LEVEL", 37)
+    set_own(node, own)
+    assert "partitions status" in apply_file("apply", "--throttle", "1000")
+    during = throttles(node)
+    apply_file("status")
+    reassign(node.client, {("away", 0): None})
+    apply_file("status", "--preserve-throttles")
+    assert throttles(node) == during != own
+
+    apply_file("status")
+
+    rates = {(BROKER, "1", key): "1000" for key in THROTTLED_RATES}
+    assert throttles(node) == (own | rates if own else {})
+
+
+def test_status_leaves_the_throttle_of_other_partitions(node, apply_file, monkeypatch):
+    monkeypatch.setattr("millstream.broker.metadata.features.MOVE_THROTTLES_MIN_LEVEL", 37)
+    own = set_own(node, {(BROKER, "1", RATE): "77", (TOPIC, "orders", LIST): "0:1"})
+
+    apply_file("status")
+
+    assert throttles(node) == own
 
 
 def test_page_refreshes_its_throttle_and_offers_to_drain_a_stopped_node(node):

@@ -53,7 +53,7 @@ def sent_to(image: MetadataImage, cluster_id: str) -> set[str]:
     """The names of the topics that this cluster's outgoing mirrors write in the cluster `cluster_id`."""
     found: set[str] = set()
     for mirror in image.mirrors.values():
-        if mirror.settings.get("mirror.direction") != "out" or mirror.source_cluster_id != cluster_id:
+        if not mirror.is_outgoing or mirror.source_cluster_id != cluster_id:
             continue
         # A mirror with invalid settings writes no topics.
         with suppress(ConfigError):

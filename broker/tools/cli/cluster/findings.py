@@ -113,8 +113,7 @@ def _describe_cluster(client: Client) -> DescribeClusterResponse | None:
     low, high = client.any().api_versions.get(ApiKey.DESCRIBE_CLUSTER, (0, 0))
     if not low <= FENCED_BROKERS_MIN_VERSION <= high:
         return None
-    request = DescribeClusterRequest(include_fenced_brokers=True)
-    request.unknown_tagged_fields = [(HEALTH_TAG, ALL)]
+    request = DescribeClusterRequest(include_fenced_brokers=True, unknown_tagged_fields=[(HEALTH_TAG, ALL)])
     return client.send_to_any(request, DescribeClusterResponse)
 
 

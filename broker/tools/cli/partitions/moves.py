@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Collection
 from contextlib import suppress
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.reassignments import replica_sizes, running_moves
-from millstream.broker.operations.move_throttles import MoveThrottle, owners_of, throttles
+from millstream.broker.operations.move_throttles import MoveThrottle, end_throttle_of, owners_of, throttles
 from millstream.broker.operations.moves import POLL_S, full_sizes
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.output import progress_bar, say
-from millstream.protocol import KafkaError
+from millstream.protocol import KafkaError, TopicPartition
 
 
 def new_throttle() -> MoveThrottle:
@@ -19,11 +20,13 @@ def new_throttle() -> MoveThrottle:
     return MoveThrottle(as_kafkas_tool=tool is not None and tool.name == "kafka-reassign-partitions")
 
 
-def end_throttle(client: Client) -> None:
-    """For a command that has not started the moves, when none is left."""
+def end_throttle(client: Client, moved: Collection[TopicPartition] = ()) -> None:
+    """For a command that has not started the moves, when none is left. `moved` are those that it knows."""
     if (throttle := new_throttle()).as_kafkas_tool:
         throttle.end(client)
         return
+    if moved:
+        end_throttle_of(client, moved)
     # A user who may not read the settings gets no note.
     with suppress(KafkaError):
         if left := throttles(client):

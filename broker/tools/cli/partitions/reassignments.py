@@ -99,7 +99,7 @@ def apply(
                 "is removed."
             )
         elif limit.claims:
-            warn("this cluster does not end the throttle. After the moves, remove it with `millstream configs alter`")
+            warn(f"to end the throttle, run `millstream partitions status {shlex.quote(file)}` after the moves")
         else:
             show(f"The throttle ends with the moves. `millstream partitions status {shlex.quote(file)}` shows them.")
         show(f"The inter-broker throttle limit was set to {throttle} B/s")
@@ -110,10 +110,10 @@ def status(
     client: Client,
     file: PlanFile,
     preserve_throttles: Annotated[
-        bool, typer.Option("--preserve-throttles", help="As kafka-reassign-partitions: do not remove all throttles.")
+        bool, typer.Option("--preserve-throttles", help="Remove no throttle when all partitions have arrived.")
     ] = False,
 ) -> None:
-    """Show whether partitions have moved as described in a file.
+    """Show whether partitions have moved as described in a file. Afterwards, end their throttle if it is left.
 
     \b
     Example:
@@ -123,7 +123,7 @@ def status(
     moving = running_moves(client)
     present = _replicas(client, wanted)
     if not moving and not preserve_throttles:
-        end_throttle(client)
+        end_throttle(client, wanted)
     show("Status of partition reassignment:")
     for key, after in sorted(wanted.items()):
         replicas = present.get(key, [])
