@@ -187,3 +187,35 @@ def test_apply_notes_only_what_its_user_may_change(start):
     assert "Warning" not in site.apply("topics: {mine: , theirs: }", user="alice")
 
     assert list(site.image.applied_setups.latest) == [key_digest(["topic", "mine"])]
+
+
+def test_plans_need_no_permission_beyond_that_of_their_change(start):
+    site = start()
+    for topic, operation, words in [
+        ("a", "alter-configs", "configs alter topic a --set retention.ms=1d --delete flush.ms"),
+        ("b", "alter", "topics alter b --partitions 3"),
+        ("c", "delete", "topics delete c"),
+    ]:
+        site.command(f"topics create {topic} -c flush.ms=5")
+        site.command(f"acls create --allow User:alice --topic {topic} --operation {operation}")
+        site.command(words, "alice")
+    site.command("acls create --allow User:alice --cluster --operation alter-configs")
+
+    site.command("configs alter broker 1 --set log.retention.ms=1d", "alice")
+    site.command("quotas set producer_byte_rate=5000 --user root", "alice")
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "kafka-acls --add --deny-principal User:* --cluster --force",
+        "kafka-configs --alter --entity-type users --entity-name alice --delete-config SCRAM-SHA-256",
+    ],
+)
+def test_kafkas_tools_accept_the_option_that_the_refusal_names(start, words):
+    site = start()
+    site.command("acls create --allow User:alice --cluster --operation alter")
+    site.command("users delete root")
+
+    assert "add --yes" in site.command(words, "alice", code=1)
+    assert NOBODY.capitalize() in site.command(f"{words} --yes", "alice")
