@@ -91,10 +91,12 @@ class MoveThrottle:
         _alter(client, {setting: claim.value for setting, claim in claims.items()})
 
 
-def end_throttle_of(client: Client, moved: Collection[TopicPartition]) -> None:
-    """Where no controller does so, end the throttle of these partitions. The rates go with the last throttled one."""
+def end_throttle_of(client: Client, moved: Collection[TopicPartition]) -> bool:
+    """Where no controller does so, end the throttle of these partitions. The rates go with the last throttled one.
+
+    Returns whether they had a throttle to end."""
     if controller_ends_throttles(client):
-        return
+        return False
     present = throttles(client)
     lists = {
         one: without_partitions(value, {index for topic, index in moved if topic == one[1]})
@@ -103,6 +105,7 @@ def end_throttle_of(client: Client, moved: Collection[TopicPartition]) -> None:
     }
     if changed := {one: value for one, value in lists.items() if value != present[one]}:
         _alter(client, changed if any(lists.values()) else dict.fromkeys(present))
+    return bool(changed)
 
 
 def throttles(client: Client, topics: Iterable[str] | None = None) -> dict[Setting, str]:

@@ -217,7 +217,7 @@ def test_status_ends_the_throttle_of_its_file_if_no_controller_does(node, apply_
     apply_file("status", "--preserve-throttles")
     assert throttles(node) == during != own
 
-    apply_file("status")
+    assert "stays" not in apply_file("status")
 
     rates = {(BROKER, "1", key): "1000" for key in THROTTLED_RATES}
     assert throttles(node) == (own | rates if own else {})

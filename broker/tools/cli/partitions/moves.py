@@ -25,8 +25,8 @@ def end_throttle(client: Client, moved: Collection[TopicPartition] = ()) -> None
     if (throttle := new_throttle()).as_kafkas_tool:
         throttle.end(client)
         return
-    if moved:
-        end_throttle_of(client, moved)
+    if moved and end_throttle_of(client, moved):
+        return  # no note, because brokers may still show the removed settings
     # A user who may not read the settings gets no note.
     with suppress(KafkaError):
         if left := throttles(client):
