@@ -30,7 +30,7 @@ TESTS = {
         "tests/protocol/records/test_codecs_like_java.py",
     ],
     "msgspec": ["tests/broker/metadata/test_records.py", "tests/broker/metadata/test_formats.py"],
-    "regex": ["tests/broker/test_patterns.py"],
+    "regex": ["tests/broker/text/test_patterns.py"],
     "sortedcontainers": ["tests/broker/share_coordinator"],
     "h11": ["tests/broker/network/test_http_server.py"],
     "urllib3": ["tests/broker/test_http_clients.py"],

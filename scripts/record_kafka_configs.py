@@ -19,7 +19,7 @@ sys.path.insert(0, str(ROOT))
 
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses  # noqa: E402
 from millstream.broker.client.configs import Alterations, alter_configs, describe_configs  # noqa: E402
-from millstream.broker.properties import parse_properties  # noqa: E402
+from millstream.broker.text.properties import parse_properties  # noqa: E402
 from millstream.protocol.config_numbers import ResourceType  # noqa: E402
 from millstream.protocol.messages.topics import (  # noqa: E402
     CreatableTopic,

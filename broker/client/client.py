@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, TypeVar
 from millstream.broker.client.connection import CLIENT_ID, Address, Connection
 from millstream.broker.client.dialing import dialer
 from millstream.broker.client.errors import ClientError, InvalidArgument, TimedOut, UnknownTopic, Unreachable, check
-from millstream.broker.hosts import PORT_MAX, split_address
 from millstream.broker.platform.real_time import monotonic_s
+from millstream.broker.text.hosts import PORT_MAX, split_address
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, Request, Response, TopicPartition
 from millstream.protocol.messages.find_coordinator import (
     GROUP_KEY,

@@ -23,9 +23,9 @@ from millstream.broker.client.errors import (
     TimedOut,
     Unreachable,
 )
-from millstream.broker.hosts import certificate_name, host_and_port
 from millstream.broker.platform.keepalive import keep_alive, limit_retransmissions
 from millstream.broker.platform.real_time import monotonic_s
+from millstream.broker.text.hosts import certificate_name, host_and_port
 from millstream.protocol import ApiKey, ErrorCode, ProtocolError, Request, Response, decode, encode
 from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.framing import frame

@@ -13,9 +13,9 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import ExitStack
 
-from millstream.broker.hosts import canonical_host, is_unspecified
 from millstream.broker.platform.host_names import LOOKUP_TIMEOUT_S, NEXT_ADDRESS_S, HostNames
 from millstream.broker.platform.real_time import monotonic_s
+from millstream.broker.text.hosts import canonical_host, is_unspecified
 
 Address = tuple[str, int]
 

@@ -10,6 +10,7 @@ from typing import Any
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import check
+from millstream.broker.client.group_history import HISTORY_TAG, Recent, history_in
 from millstream.broker.client.group_members import (
     NEWER_PROTOCOLS,
     Member,
@@ -18,7 +19,6 @@ from millstream.broker.client.group_members import (
     subscribed_topics,
 )
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
-from millstream.broker.group_history import HISTORY_TAG, Recent, history_in
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.committed_offsets import (
     OffsetDeleteRequest,

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Any
 
-from millstream.broker.blocking_http import FAILURES, HttpClient, reason_of
 from millstream.broker.client.errors import ClientError
+from millstream.broker.platform.blocking_http import FAILURES, HttpClient, reason_of
 
 TIMEOUT_S = 60.0
 RESPONSE_BYTES_MAX = 64 * 1024 * 1024

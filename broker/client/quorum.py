@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import check
-from millstream.broker.hosts import host_and_port
+from millstream.broker.text.hosts import host_and_port
 from millstream.protocol.messages.quorum import (
     DescribeQuorumRequest,
     DescribeQuorumRequestPartitionData,

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import check
-from millstream.broker.hosts import canonical_host, parse_host
+from millstream.broker.text.hosts import canonical_host, parse_host
 from millstream.protocol.messages.quotas import (
     AlterClientQuotasRequest,
     AlterClientQuotasRequestEntryData,

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 from millstream.broker.client.connection import CONNECT_TIMEOUT_S
 from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.client.registry_answers import wrong_form
-from millstream.broker.hosts import basic_authorization, host_text, split_login
+from millstream.broker.text.hosts import basic_authorization, host_text, split_login
 
 RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 # The compatibility levels as users write them. A registry has them in capitals.
@@ -96,7 +96,7 @@ class _Node:
 
     def _send(self, method: str, path: str, body: Any) -> tuple[int, bytes]:
         # Imported here to keep the start fast: most programs that import this module never contact a registry.
-        from millstream.broker.blocking_http import FAILURES, HttpClient, reason_of
+        from millstream.broker.platform.blocking_http import FAILURES, HttpClient, reason_of
 
         client = HttpClient(timeout_s=self._timeout_s, connect_timeout_s=CONNECT_TIMEOUT_S, tls=self._tls)
         headers, data = self._headers, None

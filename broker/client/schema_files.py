@@ -11,7 +11,7 @@ import os
 from contextlib import suppress
 from typing import Any
 
-from millstream.broker.exact_json import read_exactly, write_exactly
+from millstream.broker.text.exact_json import read_exactly, write_exactly
 
 # The types of schemas as users write them. A registry has them in capitals.
 SCHEMA_TYPES = ("avro", "json", "protobuf")

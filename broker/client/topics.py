@@ -11,7 +11,7 @@ from millstream.broker.client.client import RETRY_BACKOFF_S, Client
 from millstream.broker.client.connection import THROTTLE_S_MAX
 from millstream.broker.client.errors import check
 from millstream.broker.platform.real_time import monotonic_s
-from millstream.broker.topic_names import CLUSTER_IS_STARTING
+from millstream.broker.text.topic_names import CLUSTER_IS_STARTING
 from millstream.protocol import ApiKey, ErrorCode, TopicPartition
 from millstream.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,

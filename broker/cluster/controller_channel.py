@@ -13,7 +13,7 @@ from typing import Any, Protocol, TypeVar
 
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.network import Address, ConnectionPool, PeerConnection, PeerConnector, PeerUnreachable
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.protocol import Message, Request, Response, decode, encode
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import ForwardRequest, ForwardResponse

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher
 from millstream.broker.network import PeerUnreachable
-from millstream.broker.request import Session
+from millstream.broker.network.request import Session
 
 # How long a Metadata or FindCoordinator response waits for a leader that does not answer its probe, counted from the
 # start of the probe. Electing another leader takes about 50 ms.

@@ -17,7 +17,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from millstream.broker.config import ConfigError, parse_voters
-from millstream.broker.hosts import host_and_port
 from millstream.broker.log import find_partitions
 from millstream.broker.metadata import (
     FeatureLevelRecord,
@@ -30,6 +29,7 @@ from millstream.broker.metadata import (
 from millstream.broker.network import Address
 from millstream.broker.platform.data_directory import create_private
 from millstream.broker.security import ITERATIONS_MIN, SALT_BYTES, SCRAM_MECHANISMS, credential_of, salt_password
+from millstream.broker.text.hosts import host_and_port
 from millstream.wal import Filesystem, OsFilesystem, read_atomic, write_atomically
 
 FILE_NAME = "first-users"

@@ -8,9 +8,9 @@ from collections.abc import Collection
 
 from millstream.broker.cluster.formatting import FirstControllers, read_first_controllers
 from millstream.broker.config import BrokerConfig
-from millstream.broker.hosts import comparable_host, is_same_host
 from millstream.broker.metadata_log import QuorumSettings
 from millstream.broker.network import Address
+from millstream.broker.text.hosts import comparable_host, is_same_host
 from millstream.raft import Configuration
 from millstream.wal import Filesystem
 

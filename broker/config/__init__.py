@@ -36,7 +36,7 @@ from millstream.broker.config.topic_configs import (
     topic_value,
     validate_topic_configs,
 )
-from millstream.broker.config_errors import ConfigError, ConfigErrors
+from millstream.broker.text.config_errors import ConfigError, ConfigErrors
 
 __all__ = [
     "BROKER_DEFINITIONS",

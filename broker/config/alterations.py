@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from millstream.broker.config.definition import Definition
-from millstream.broker.config_errors import ConfigError
+from millstream.broker.text.config_errors import ConfigError
 from millstream.protocol.config_numbers import AlterOperation, ConfigType
 from millstream.protocol.errors import ErrorCode, KafkaError
 

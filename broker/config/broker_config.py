@@ -76,8 +76,8 @@ from millstream.broker.config.security_settings import (
 )
 from millstream.broker.config.tiering_settings import STORE_PREFIX, TieringSettings, check_tiering, store_options
 from millstream.broker.config.transaction_settings import TransactionSettings
-from millstream.broker.config_errors import ConfigError, ConfigErrors
-from millstream.broker.hosts import is_loopback, parse_host, resolver_name
+from millstream.broker.text.config_errors import ConfigError, ConfigErrors
+from millstream.broker.text.hosts import is_loopback, parse_host, resolver_name
 from millstream.protocol.config_numbers import ConfigSource
 
 Layers = Mapping[ConfigSource, Mapping[str, str]]

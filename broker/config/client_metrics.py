@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 from millstream.broker.config.alterations import Changes
 from millstream.broker.config.definition import Definition, definitions_of, integer, listing, unknown_name
 from millstream.broker.config.describe import DescribedConfig, Synonym
-from millstream.broker.config_errors import ConfigError
-from millstream.broker.patterns import compile_pattern
+from millstream.broker.text.config_errors import ConfigError
+from millstream.broker.text.patterns import compile_pattern
 from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.errors import ErrorCode, KafkaError
 

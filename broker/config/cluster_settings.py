@@ -8,8 +8,8 @@ from dataclasses import dataclass
 
 from millstream.broker.config.definition import LONG_MAX, UpdateMode, boolean, integer, listing, long, string
 from millstream.broker.config.listeners import check_host
-from millstream.broker.config_errors import ConfigError
-from millstream.broker.hosts import PORT_MAX, host_and_port, split_address
+from millstream.broker.text.config_errors import ConfigError
+from millstream.broker.text.hosts import PORT_MAX, host_and_port, split_address
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -12,7 +12,7 @@ from millstream.broker.config.listener_security import (
 )
 from millstream.broker.config.listeners import Listener
 from millstream.broker.config.node_settings import OF_CONTROLLER
-from millstream.broker.config_errors import ConfigError
+from millstream.broker.text.config_errors import ConfigError
 
 
 def check_further_listeners(

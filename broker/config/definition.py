@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any
 
-from millstream.broker.config_errors import ConfigError
-from millstream.broker.text import java_double_text
+from millstream.broker.text.config_errors import ConfigError
+from millstream.broker.text.printing import java_double_text
 from millstream.protocol.config_numbers import ConfigType
 
 INT_MAX = 2**31 - 1
@@ -175,7 +175,7 @@ class Definition:
         shown = "(hidden)" if self.sensitive else text
         reason = f"{self.name}={shown} is not valid: it must be {self.valid_values()}"
         if self.type in _TYPE_RANGES:
-            from millstream.broker.amounts import plain_number  # not needed for a normal start
+            from millstream.broker.text.amounts import plain_number  # not needed for a normal start
 
             number = plain_number(text, self.unit)
             low, high = self.range()

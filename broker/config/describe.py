@@ -19,7 +19,7 @@ from millstream.broker.config.topic_configs import (
     topic_definition,
     topic_value,
 )
-from millstream.broker.config_errors import ConfigError
+from millstream.broker.text.config_errors import ConfigError
 from millstream.protocol.config_numbers import ConfigSource, ConfigType
 
 # How many configs keep their descriptions. A node has one at a time, in a variant for each replication factor.

@@ -24,7 +24,7 @@ from millstream.broker.config.listener_security import (
     listener_definition,
     without_listener,
 )
-from millstream.broker.config_errors import ConfigError
+from millstream.broker.text.config_errors import ConfigError
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 

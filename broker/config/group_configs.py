@@ -25,7 +25,7 @@ from millstream.broker.config.definition import (
     unknown_name,
 )
 from millstream.broker.config.describe import DescribedConfig, Synonym, broker_synonyms
-from millstream.broker.config_errors import ConfigError
+from millstream.broker.text.config_errors import ConfigError
 from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.errors import ErrorCode, KafkaError
 

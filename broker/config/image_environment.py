@@ -29,8 +29,8 @@ from dataclasses import dataclass, field
 from millstream.broker.config.jaas import PLAIN, SCRAM, parse_jaas, parse_jaas_file
 from millstream.broker.config.listener_security import JAAS_CONFIG, LISTENER_PREFIX, MECHANISMS
 from millstream.broker.config.listeners import parse_protocol_map
-from millstream.broker.config_errors import ConfigError
-from millstream.broker.text_files import TextFileError, read_text_file
+from millstream.broker.text.config_errors import ConfigError
+from millstream.broker.text.files import TextFileError, read_text_file
 
 SECRETS_DIRECTORY = "/etc/kafka/secrets"
 BITNAMI_CERTIFICATES = ("/opt/bitnami/kafka/config/certs", "/bitnami/kafka/config/certs")

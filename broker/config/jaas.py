@@ -14,7 +14,7 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from millstream.broker.config_errors import ConfigError
+from millstream.broker.text.config_errors import ConfigError
 
 PLAIN, SCRAM, OAUTHBEARER, KERBEROS = "PLAIN", "SCRAM", "OAUTHBEARER", "GSSAPI"
 

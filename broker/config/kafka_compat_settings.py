@@ -19,7 +19,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
 from millstream.broker.config.definition import Definition, UpdateMode, by_name
-from millstream.broker.config_errors import ConfigError
+from millstream.broker.text.config_errors import ConfigError
 from millstream.protocol.config_numbers import ConfigType
 
 # Kafka's throttle for moves between data directories. It has no effect here, but must be accepted, because tools set it

@@ -28,8 +28,8 @@ from millstream.broker.config.kafka_compat_settings import (
 from millstream.broker.config.listeners import Listener
 from millstream.broker.config.principal_rules import KerberosRules, PrincipalRules
 from millstream.broker.config.security_settings import TLS_1_3_SUITES, SecuritySettings, suites_by_version
-from millstream.broker.config_errors import ConfigError
-from millstream.broker.hosts import is_loopback
+from millstream.broker.text.config_errors import ConfigError
+from millstream.broker.text.hosts import is_loopback
 from millstream.protocol.config_numbers import ConfigType
 
 LISTENER_PREFIX = "listener.name."

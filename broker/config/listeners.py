@@ -12,8 +12,8 @@ import socket
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from millstream.broker.config_errors import ConfigError
-from millstream.broker.hosts import PORT_MAX, host_and_port, is_same_host, is_unspecified, split_address
+from millstream.broker.text.config_errors import ConfigError
+from millstream.broker.text.hosts import PORT_MAX, host_and_port, is_same_host, is_unspecified, split_address
 
 SECURITY_PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 

@@ -9,8 +9,8 @@ from typing import Any
 from millstream.broker.config.definition import INT_MAX, UpdateMode, boolean, integer, listing, long, setting, string
 from millstream.broker.config.listener_security import clients_need_login
 from millstream.broker.config.listeners import Listener
-from millstream.broker.config_errors import ConfigError
-from millstream.broker.hosts import is_loopback
+from millstream.broker.text.config_errors import ConfigError
+from millstream.broker.text.hosts import is_loopback
 from millstream.protocol.config_numbers import ConfigType
 
 # The most processes on one machine. Each process connects to all others, and has a copy of the metadata.

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from millstream.broker.config_errors import ConfigError
-from millstream.broker.patterns import EVENT_LOOP_S_MAX, MatchingTime, compile_pattern
+from millstream.broker.text.config_errors import ConfigError
+from millstream.broker.text.patterns import EVENT_LOOP_S_MAX, MatchingTime, compile_pattern
 
 if TYPE_CHECKING:
     from regex import Match, Pattern

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from millstream.broker.config.definition import UpdateMode, boolean, integer, listing, long, setting, string
-from millstream.broker.config_errors import ConfigError
+from millstream.broker.text.config_errors import ConfigError
 from millstream.protocol.config_numbers import ConfigType
 
 

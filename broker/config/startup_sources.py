@@ -23,8 +23,8 @@ from millstream.broker.config.definition import nearest_name
 from millstream.broker.config.kafka_compat_settings import kafka_only_names
 from millstream.broker.config.listeners import on_every_interface, with_port
 from millstream.broker.config.zookeeper import ZOOKEEPER_CONNECT, refuse_missing_brokers
-from millstream.broker.config_errors import ConfigError, ConfigErrors
-from millstream.broker.properties import read_properties_file, unescape_variable
+from millstream.broker.text.config_errors import ConfigError, ConfigErrors
+from millstream.broker.text.properties import read_properties_file, unescape_variable
 
 _PREFIX = "KAFKA_"
 _BITNAMI_PREFIX = "KAFKA_CFG_"

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from millstream.broker.config.definition import LONG_MAX, UpdateMode, boolean, integer, long
-from millstream.broker.config_errors import ConfigError
+from millstream.broker.text.config_errors import ConfigError
 
 STORE_PREFIX = "rsm.config."
 STORE_URL = f"{STORE_PREFIX}url"

@@ -13,7 +13,7 @@ from millstream.broker.config.alterations import Changes, outcome_of
 from millstream.broker.config.broker_config import BROKER_DEFINITIONS, MIN_ISR, BrokerConfig, default_text
 from millstream.broker.config.definition import Definition, Value, by_name, unknown_name
 from millstream.broker.config.tiering_settings import check_tiered_topic
-from millstream.broker.config_errors import ConfigError
+from millstream.broker.text.config_errors import ConfigError
 from millstream.protocol.config_numbers import ConfigType
 from millstream.protocol.errors import ErrorCode, KafkaError
 

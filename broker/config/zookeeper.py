@@ -13,7 +13,7 @@ from itertools import count
 
 from millstream.broker.config.broker_config import MIN_ISR, BrokerConfig
 from millstream.broker.config.listener_security import clients_need_login
-from millstream.broker.config_errors import ConfigError
+from millstream.broker.text.config_errors import ConfigError
 
 ZOOKEEPER_CONNECT = "zookeeper.connect"
 

@@ -11,7 +11,7 @@ from millstream.broker.cluster import ControllerChannel, Forwarder
 from millstream.broker.controller.create_topics import NewTopic
 from millstream.broker.controller.topic_results import TopicResult
 from millstream.broker.metadata import MetadataPublisher
-from millstream.broker.request import RequestContext, Session, internal_session
+from millstream.broker.network.request import RequestContext, Session, internal_session
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.controller import AllocateProducerIdsRequest, AllocateProducerIdsResponse

@@ -21,8 +21,8 @@ from millstream.broker.metadata import (
     collision_key,
     topic_name_problem,
 )
-from millstream.broker.state_topics import OWN_DEFAULTS
-from millstream.broker.topic_names import CLUSTER_IS_STARTING, CLUSTER_METADATA
+from millstream.broker.operations.state_topics import OWN_DEFAULTS
+from millstream.broker.text.topic_names import CLUSTER_IS_STARTING, CLUSTER_METADATA
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 # The client leaves this value to the broker's default.

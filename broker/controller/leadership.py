@@ -32,7 +32,7 @@ from millstream.broker.metadata import (
     PartitionImage,
     has_files,
 )
-from millstream.broker.stored_marks import MAY_BE_OLD
+from millstream.broker.platform.stored_marks import MAY_BE_OLD
 
 # Whether a topic allows leaders that are not in sync (unclean.leader.election.enable).
 MayBeUnclean = Callable[[str], bool]

@@ -48,7 +48,7 @@ from millstream.broker.metadata import (
     must_report_loss,
     power_failure_offset,
 )
-from millstream.broker.stored_marks import FILES_LOST
+from millstream.broker.platform.stored_marks import FILES_LOST
 from millstream.protocol import TopicIdPartition
 
 # The latest reports of each broker.

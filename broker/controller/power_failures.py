@@ -28,7 +28,7 @@ from millstream.broker.metadata import (
     power_failure_mark,
     power_failure_offset,
 )
-from millstream.broker.stored_marks import MAY_BE_OLD
+from millstream.broker.platform.stored_marks import MAY_BE_OLD
 
 # The reports of a partition's active replicas in its current leader epoch, by node id.
 PartitionReports = Mapping[int, ReplicaReport]

@@ -18,10 +18,10 @@ from contextlib import asynccontextmanager, suppress
 from millstream.broker.controller.alive_brokers import ANSWER_MAX_S, Probe
 from millstream.broker.controller.proposals import Proposals
 from millstream.broker.event_loop.background import shared
-from millstream.broker.hosts import host_and_port
 from millstream.broker.metadata import KRAFT_VERSION, MemberRecord
 from millstream.broker.metadata_log import NO_ADDRESS, MemberAddresses, RaftQuorum
 from millstream.broker.network import Address, PeerUnreachable
+from millstream.broker.text.hosts import host_and_port
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.raft import NO_DIRECTORY, Change, ChangeKind
 

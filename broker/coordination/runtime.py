@@ -13,7 +13,7 @@ from millstream.broker.coordination.partition_runtime import CoordinatorPartitio
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.metadata import TopicImage
 from millstream.broker.platform.clock import Clock
-from millstream.broker.text import java_string_hash
+from millstream.broker.text.printing import java_string_hash
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import ControlType
 

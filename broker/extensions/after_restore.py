@@ -36,11 +36,11 @@ from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.log import KEEP_OLD_RECORDS, PAUSE_MIRRORS, REWIND_GROUPS, Disk, awaited
 from millstream.broker.metadata import CONSUMER_OFFSETS, RESOURCE_TOPIC, is_internal, recovered_end_offset
 from millstream.broker.network import Address, Dispatcher
+from millstream.broker.network.request import RequestContext, internal_session
 from millstream.broker.operations.retention import RETENTION, RETENTION_BYTES, Limits, kept_offset
 from millstream.broker.operations.rewinding import rewind_positions
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import ExpiryClock
-from millstream.broker.request import RequestContext, internal_session
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError, TopicPartition
 from millstream.protocol.messages.configs import (
     AlterableConfig,

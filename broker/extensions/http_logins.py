@@ -19,7 +19,7 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.handler_support import Services
 from millstream.broker.network.http import HttpError, HttpRequest
 from millstream.broker.network.limited_warnings import LimitedWarnings
-from millstream.broker.request import Session
+from millstream.broker.network.request import Session
 from millstream.broker.security import (
     ITERATIONS_MIN,
     SALT_BYTES,

@@ -16,7 +16,7 @@ from typing import Any, cast
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.fetching.session import EncodedFetch, FetchSession, FetchTarget, Found, Newest, add_partition
-from millstream.broker.request import PartlyEncoded
+from millstream.broker.network.request import PartlyEncoded
 from millstream.protocol.encoding import Detached, Encoder
 from millstream.protocol.errors import ProtocolError
 from millstream.protocol.fetch_bytes import TOPIC_ID_MIN_VERSION, FetchLayout, Offsets, SplitFetch, fetch_layout

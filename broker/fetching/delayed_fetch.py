@@ -19,8 +19,8 @@ from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.fetching.collector import RECORD_BATCH_MIN_VERSION
 from millstream.broker.fetching.session import EncodedFetch, FetchSession, FetchTarget
+from millstream.broker.network.request import CloseConnection, Deferred, Session
 from millstream.broker.partition import Partition
-from millstream.broker.request import CloseConnection, Deferred, Session
 from millstream.protocol.messages.fetch import FetchResponse
 
 T = TypeVar("T")

@@ -18,8 +18,8 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.fetching.collector import ChooseReplica
 from millstream.broker.fetching.session import FetchTarget, Found, is_urgent
 from millstream.broker.metadata import NO_LEADER, BrokerRegistration, MetadataImage, PartitionImage
+from millstream.broker.network.request import Session
 from millstream.broker.partition import Partition
-from millstream.broker.request import Session
 from millstream.protocol.errors import ErrorCode
 
 RACK_AWARE_SELECTOR = "org.apache.kafka.common.replica.RackAwareReplicaSelector"

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable
 
 from millstream.broker.event_loop.earliest_timer import EarliestTimer
-from millstream.broker.request import Deferred
+from millstream.broker.network.request import Deferred
 from millstream.protocol.messages.fetch import FetchResponse
 
 # With more waiting fetches, the oldest is answered at once. A follower may have twice as many under way.

@@ -21,8 +21,8 @@ from typing import NamedTuple
 from millstream.broker.event_loop.alarm import Alarm
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.fetching.news import News
+from millstream.broker.network.request import EncodedResponse
 from millstream.broker.partition import Partition
-from millstream.broker.request import EncodedResponse
 from millstream.protocol.fetch_bytes import FetchLayout, Offsets, plain_partition
 from millstream.protocol.messages.fetch import (
     NO_SESSION,

@@ -21,7 +21,7 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.fetching.collector import COPIED_BYTES_MAX
 from millstream.broker.fetching.connection_session import ConnectionSession
 from millstream.broker.fetching.session import FetchSession, target_bytes
-from millstream.broker.request import Session
+from millstream.broker.network.request import Session
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.fetch_bytes import SESSIONS_MIN_VERSION, TOPIC_ID_MIN_VERSION, SplitFetch
 from millstream.protocol.messages.fetch import EPOCH_MAX, FINAL_EPOCH, INITIAL_EPOCH, NO_SESSION, FetchRequest

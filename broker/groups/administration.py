@@ -9,9 +9,9 @@ from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from millstream.broker.client.group_history import CHECKED_OFFSETS_MAX, UNCHANGED_MS_MIN, Recent, Unchanged
 from millstream.broker.coordination import Reply
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.group_history import CHECKED_OFFSETS_MAX, UNCHANGED_MS_MIN, Recent, Unchanged
 from millstream.broker.groups.classic.group import ClassicGroup, describe
 from millstream.broker.groups.classic.leaving import leave
 from millstream.broker.groups.common.group import AssignedGroup

@@ -13,7 +13,7 @@ from millstream.broker.groups.group import Group
 from millstream.broker.groups.records import NO_EXPIRY, CommittedOffset, GroupDecision, Offsets
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.groups.shard import GroupShard
-from millstream.broker.request import Deferred
+from millstream.broker.network.request import Deferred
 from millstream.protocol import TopicPartition
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import NO_ERROR, ErrorCode, KafkaError

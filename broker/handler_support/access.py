@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import (
     CLUSTER_ACTION,
     CLUSTER_NAME,

@@ -14,7 +14,7 @@ from millstream.broker.event_loop.background import in_worker, short_pauses
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.network import Api, error_response
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.protocol import Message, Request
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError

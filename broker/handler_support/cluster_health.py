@@ -26,9 +26,9 @@ from millstream.broker.health.findings import (
 from millstream.broker.health.quorum import QuorumState, quorum_state
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.network import PeerUnreachable
-from millstream.broker.request import RequestContext, internal_session
+from millstream.broker.network.request import RequestContext, internal_session
 from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC
-from millstream.broker.topic_names import CLUSTER_METADATA
+from millstream.broker.text.topic_names import CLUSTER_METADATA
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.cluster import DescribeClusterRequest, DescribeClusterResponse

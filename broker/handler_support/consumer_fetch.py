@@ -32,8 +32,8 @@ from millstream.broker.handler_support.access import permissions_of, require
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.locating import find_by_id, find_by_name
 from millstream.broker.metadata.listener_view import MOVED, LeaderHints
+from millstream.broker.network.request import Deferred, RequestContext
 from millstream.broker.partition import Partition
-from millstream.broker.request import Deferred, RequestContext
 from millstream.broker.security import Resource
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.fetch_bytes import TAIL_BYTES_MAX, fetch_layout

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 T = TypeVar("T")

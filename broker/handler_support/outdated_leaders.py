@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import NO_LEADER
-from millstream.broker.request import CloseConnection, Session
+from millstream.broker.network.request import CloseConnection, Session
 
 # A connection is closed when its client has kept asking for leaders for this long. sarama gives up after 750 ms.
 SEARCH_MS_MAX = 700

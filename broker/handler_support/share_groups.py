@@ -11,8 +11,8 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, permissions_of, require
 from millstream.broker.handler_support.locating import find_by_id
 from millstream.broker.metadata import SHARE_VERSION, finalized
+from millstream.broker.network.request import RequestContext
 from millstream.broker.partition import Partition
-from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_TOPIC, READ_TOPIC
 from millstream.broker.share_partitions import SharePartitionManager
 from millstream.protocol.errors import ErrorCode, KafkaError

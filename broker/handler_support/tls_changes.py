@@ -12,7 +12,7 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.calls import Handle
 from millstream.broker.handler_support.config_resources import SETTINGS_PER_RESOURCE_MAX, Kind, Resource, find_kind
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import Operation
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import ErrorCode, KafkaError

@@ -10,7 +10,7 @@ from millstream.broker.coordination import TransactionalProducer
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.metadata import CONSUMER_OFFSETS
-from millstream.broker.request import CoordinatorResponse, Deferred, HandlerResult, RequestContext
+from millstream.broker.network.request import CoordinatorResponse, Deferred, HandlerResult, RequestContext
 from millstream.broker.security import READ_GROUP, WRITE_TRANSACTIONAL_ID
 from millstream.broker.transactions import V1
 from millstream.protocol.errors import NO_ERROR, ErrorCode, KafkaError

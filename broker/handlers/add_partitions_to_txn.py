@@ -15,7 +15,7 @@ from millstream.broker.coordination import TransactionalProducer
 from millstream.broker.event_loop.slices import ELEMENTS_AT_ONCE_MAX, Steps, count_elements
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check, require
-from millstream.broker.request import Deferred, HandlerResult, RequestContext
+from millstream.broker.network.request import Deferred, HandlerResult, RequestContext
 from millstream.broker.security import CLUSTER_ACTION, WRITE_TOPIC, WRITE_TRANSACTIONAL_ID
 from millstream.broker.transactions import V1, V2
 from millstream.protocol import TopicPartition

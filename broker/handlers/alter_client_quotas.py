@@ -15,7 +15,7 @@ from millstream.broker.event_loop.slices import collect
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handlers.describe_client_quotas import in_kafkas_order
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import Operation, Permission, Resource
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.quotas import (

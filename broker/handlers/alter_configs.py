@@ -13,7 +13,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.calls import forwarded
 from millstream.broker.handler_support.config_resources import Kind, alter_each
 from millstream.broker.handler_support.tls_changes import trying_tls_changes
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.configs import (
     AlterConfigsRequest,

@@ -15,7 +15,7 @@ from millstream.broker.handler_support.access import require
 from millstream.broker.handler_support.calls import within
 from millstream.broker.handler_support.config_resources import settings_permission
 from millstream.broker.metadata import stores_move_throttles
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER, Operation
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import ErrorCode, KafkaError

@@ -15,7 +15,7 @@ from __future__ import annotations
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.replicas import (

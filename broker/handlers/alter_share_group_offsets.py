@@ -13,7 +13,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check, require
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.share_groups import share_groups
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import Resource
 from millstream.broker.share_coordinator import NO_START_OFFSET
 from millstream.protocol import TopicIdPartition

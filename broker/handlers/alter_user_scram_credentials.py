@@ -9,7 +9,7 @@ from __future__ import annotations
 from millstream.broker.event_loop.slices import collect
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.scram import (

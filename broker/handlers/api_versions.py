@@ -17,11 +17,11 @@ from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 
-from millstream.broker.client_quirks import ClientSoftware
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import SUPPORTED, finalized
 from millstream.broker.network import Api, identity_field, incarnation_in
-from millstream.broker.request import ANONYMOUS, RequestContext
+from millstream.broker.network.client_quirks import ClientSoftware
+from millstream.broker.network.request import ANONYMOUS, RequestContext
 from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, ApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.api_versions import (

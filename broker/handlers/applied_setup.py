@@ -16,7 +16,7 @@ from millstream.broker.handler_support.calls import call, forwarded
 from millstream.broker.metadata import SCHEMAS, stores_applied_setups
 from millstream.broker.metadata.applied_setups import DIGEST_BYTES, Entries, key_digest
 from millstream.broker.metadata.records import SetupSaltRecord
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER, CLUSTER_ACTION, WRITE_TOPIC, Operation, Permission, Resource
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import AppliedSetupRequest, AppliedSetupResponse

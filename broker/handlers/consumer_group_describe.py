@@ -9,7 +9,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.hidden_parts import remove_hidden
 from millstream.broker.handlers.consumer_group_heartbeat import check_enabled
 from millstream.broker.handlers.describe_groups import describe
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.protocol.messages.consumer_groups import (
     ConsumerGroupDescribeRequest,
     ConsumerGroupDescribeResponse,

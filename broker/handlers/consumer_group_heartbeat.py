@@ -19,7 +19,7 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, require, require_all
 from millstream.broker.metadata import GROUP_VERSION, finalized
-from millstream.broker.request import Answer, HandlerResult, RequestContext
+from millstream.broker.network.request import Answer, HandlerResult, RequestContext
 from millstream.broker.security import DESCRIBE_TOPIC, READ_GROUP
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse

@@ -5,7 +5,7 @@ from __future__ import annotations
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handler_support.calls import within
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.controller import UnregisterBrokerRequest, UnregisterBrokerResponse

@@ -11,7 +11,7 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handlers.describe_acls import NO_AUTHORIZER
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import (
     ALTER_CLUSTER,
     CLUSTER_NAME,

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import Operation, Permission, Resource, token_hmac
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.delegation_tokens import CreateDelegationTokenRequest, CreateDelegationTokenResponse

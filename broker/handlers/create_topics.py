@@ -31,7 +31,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, split
 from millstream.broker.handler_support.calls import forwarded, within
 from millstream.broker.handler_support.mutation_quota import Mutations
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import CREATE_TOPIC, Operation, Permission, Resource
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.topics import (

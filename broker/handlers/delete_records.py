@@ -17,9 +17,9 @@ from millstream.broker.handler_support.access import require
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.locating import find_by_name
 from millstream.broker.metadata import is_internal
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
+from millstream.broker.operations.state_topics import StateChange, warn_of_change
 from millstream.broker.security import Resource
-from millstream.broker.state_topics import StateChange, warn_of_change
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.topics import (

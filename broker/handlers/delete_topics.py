@@ -18,7 +18,7 @@ from millstream.broker.handler_support.access import is_allowed, require
 from millstream.broker.handler_support.calls import within
 from millstream.broker.handler_support.mutation_quota import Mutations
 from millstream.broker.metadata import TopicImage
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import DESCRIBE_TOPIC, Operation, Permission, Resource
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.topics import (

@@ -12,7 +12,7 @@ from millstream.broker.controller import find_acls
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import DESCRIBE_CLUSTER, AclFilter
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.acls import (

@@ -8,9 +8,9 @@ from millstream.broker.controller import ENTITY_TYPES, QuotaFilter, entity_parts
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
-from millstream.broker.hosts import canonical_host, parse_host
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import DEFAULT, Operation, Permission, QuotaEntity, Resource
+from millstream.broker.text.hosts import canonical_host, parse_host
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.quotas import (
     ComponentData,

@@ -17,7 +17,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import authorized_cluster_operations, is_allowed, require
 from millstream.broker.health.findings import HEALTH_TAG, NODE, Finding, findings_as_tags
 from millstream.broker.metadata import with_machine
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER, CLUSTER_ACTION, DESCRIBE_CLUSTER
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.cluster import (

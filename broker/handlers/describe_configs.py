@@ -14,7 +14,7 @@ from millstream.broker.controller.placement import default_replication_factor
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.config_resources import describe_resource, find_kind
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import Operation
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.errors import KafkaError

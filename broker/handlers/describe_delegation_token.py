@@ -9,7 +9,7 @@ from __future__ import annotations
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import DelegationToken, Operation, Permission, Resource, token_hmac
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.delegation_tokens import (

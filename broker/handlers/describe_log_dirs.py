@@ -11,8 +11,8 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handler_support.api_permissions import permission_of
+from millstream.broker.network.request import RequestContext
 from millstream.broker.platform.data_directory import disk_space
-from millstream.broker.request import RequestContext
 from millstream.broker.security import Resource
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.messages.replicas import (

@@ -10,7 +10,7 @@ from millstream.broker.config.node_settings import BETWEEN_PROCESSES
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed
 from millstream.broker.handler_support.api_permissions import permission_of
-from millstream.broker.request import ANONYMOUS, RequestContext
+from millstream.broker.network.request import ANONYMOUS, RequestContext
 from millstream.broker.security import SCRAM_MECHANISMS, Resource
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.api_keys import PrivateApiKey

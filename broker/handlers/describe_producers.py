@@ -9,9 +9,9 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check
 from millstream.broker.handler_support.api_permissions import permission_of
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import Resource
-from millstream.broker.topic_names import topic_name_problem
+from millstream.broker.text.topic_names import topic_name_problem
 from millstream.protocol import ApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.transaction_states import (

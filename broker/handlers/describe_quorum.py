@@ -16,9 +16,9 @@ from millstream.broker.health.quorum import (
     second_processes_field,
     unreadable_field,
 )
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import DESCRIBE_CLUSTER
-from millstream.broker.topic_names import CLUSTER_METADATA
+from millstream.broker.text.topic_names import CLUSTER_METADATA
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.quorum import (
     DescribeQuorumRequest,

@@ -24,7 +24,7 @@ from millstream.broker.handler_support.end_offsets import TIMEOUT_MS, end_offset
 from millstream.broker.handler_support.other_nodes import ask_node
 from millstream.broker.handler_support.share_groups import refusal, share_groups, share_partitions
 from millstream.broker.metadata import NO_LEADER, RESOURCE_GROUP
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import CLUSTER_ACTION, DESCRIBE_CLUSTER, Resource
 from millstream.broker.share_coordinator import NO_START_OFFSET, ShareSummary
 from millstream.broker.share_coordinator.records import SharePartitionId

@@ -17,7 +17,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import authorized_operations, check, is_allowed
 from millstream.broker.metadata import PartitionImage, TopicImage, is_internal, topic_name_problem
 from millstream.broker.metadata.listener_view import ListenerView
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import DESCRIBE_TOPIC, Resource
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.describe_topic_partitions import (

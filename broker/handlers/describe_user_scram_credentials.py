@@ -8,7 +8,7 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.metadata import MetadataImage
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import DESCRIBE_CLUSTER
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.scram import (

@@ -16,7 +16,7 @@ from __future__ import annotations
 from millstream.broker.coordination import TransactionalProducer
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
-from millstream.broker.request import CoordinatorResponse, Deferred, RequestContext
+from millstream.broker.network.request import CoordinatorResponse, Deferred, RequestContext
 from millstream.broker.security import WRITE_TRANSACTIONAL_ID
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.transactions import EndTxnRequest, EndTxnResponse

@@ -19,7 +19,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import split
 from millstream.broker.handler_support.outdated_leaders import require_current_leaders
 from millstream.broker.metadata import CONSUMER_OFFSETS, NO_LEADER, SHARE_GROUP_STATE, TRANSACTION_STATE
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import CLUSTER_ACTION, CLUSTER_NAME, DESCRIBE_GROUP, DESCRIBE_TRANSACTIONAL_ID
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.find_coordinator import (

@@ -9,7 +9,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handler_support.calls import answer
 from millstream.broker.network import Api
-from millstream.broker.request import RequestContext, Session
+from millstream.broker.network.request import RequestContext, Session
 from millstream.broker.security import CLUSTER_ACTION
 from millstream.protocol import decode, encode
 from millstream.protocol.errors import ErrorCode, ProtocolError

@@ -18,7 +18,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require, require_for_any
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.outdated_leaders import turn_away_if_cut_off
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import Operation, Permission, Resource
 from millstream.broker.transactions import NO_PRODUCER_EPOCH, NO_PRODUCER_ID
 from millstream.protocol import ApiKey

@@ -9,7 +9,7 @@ from __future__ import annotations
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handler_support.config_resources import KINDS
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import Operation, Permission, Resource
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import ErrorCode

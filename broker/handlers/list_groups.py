@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.hidden_parts import remove_hidden
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.protocol.messages.groups import ListGroupsRequest, ListGroupsResponse
 
 

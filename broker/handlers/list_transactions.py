@@ -8,7 +8,7 @@ from __future__ import annotations
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.hidden_parts import remove_hidden
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.transactions import TransactionState as State
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.transaction_states import (

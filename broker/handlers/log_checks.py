@@ -14,8 +14,8 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import may_be_replica, require
 from millstream.broker.handler_support.locating import find_by_id
+from millstream.broker.network.request import RequestContext
 from millstream.broker.replication import read_replica as read_batches
-from millstream.broker.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER, CLUSTER_ACTION
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import (

@@ -38,7 +38,7 @@ from millstream.broker.handler_support.mutation_quota import Mutations
 from millstream.broker.handler_support.outdated_leaders import require_current_leaders
 from millstream.broker.metadata import MetadataImage, PartitionImage, TopicImage, is_internal, topic_name_problem
 from millstream.broker.metadata.listener_view import ListenerView, PartitionView
-from millstream.broker.request import EncodedResponse, RequestContext
+from millstream.broker.network.request import EncodedResponse, RequestContext
 from millstream.broker.security import CREATE_TOPIC, DESCRIBE_TOPIC, Resource
 from millstream.protocol import sliced_response_encoder
 from millstream.protocol.errors import ErrorCode, KafkaError

@@ -15,7 +15,7 @@ import msgspec
 from millstream.broker.client.mirrors import ChangeTopics, Command, DescribeMirrors
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, require
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER, CLUSTER_ACTION, DESCRIBE_CLUSTER
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import (

@@ -17,7 +17,7 @@ from millstream.broker.event_loop.slices import Steps, count_elements
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check
 from millstream.broker.handler_support.api_permissions import permission_of
-from millstream.broker.request import Deferred, HandlerResult, RequestContext
+from millstream.broker.network.request import Deferred, HandlerResult, RequestContext
 from millstream.broker.security import Resource
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode

@@ -21,7 +21,7 @@ from millstream.broker.handler_support.access import check
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.hidden_parts import remove_hidden
 from millstream.broker.metadata import MetadataImage
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import Resource
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode

@@ -13,7 +13,7 @@ Unlike Kafka:
 from __future__ import annotations
 
 from millstream.broker.handler_support import Services
-from millstream.broker.request import HandlerResult, RequestContext
+from millstream.broker.network.request import HandlerResult, RequestContext
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.sasl import SaslAuthenticateRequest, SaslAuthenticateResponse
 

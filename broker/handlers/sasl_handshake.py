@@ -7,7 +7,7 @@ expires (KIP-368). On other connections the answer is ILLEGAL_SASL_STATE, and th
 from __future__ import annotations
 
 from millstream.broker.handler_support import Services
-from millstream.broker.request import HandlerResult, RequestContext
+from millstream.broker.network.request import HandlerResult, RequestContext
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.sasl import SaslHandshakeRequest, SaslHandshakeResponse
 

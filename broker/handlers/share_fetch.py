@@ -20,7 +20,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handler_support.share_groups import ShareSender, share_partitions
 from millstream.broker.metadata.listener_view import MOVED, LeaderHints
-from millstream.broker.request import Deferred, RequestContext
+from millstream.broker.network.request import Deferred, RequestContext
 from millstream.broker.security import READ_GROUP
 from millstream.protocol.messages.fetch import NodeEndpoint
 from millstream.protocol.messages.share_fetch import (

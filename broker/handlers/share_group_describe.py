@@ -6,7 +6,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.hidden_parts import remove_hidden
 from millstream.broker.handler_support.share_groups import share_groups
 from millstream.broker.handlers.describe_groups import describe
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.protocol.messages.share_groups import (
     DescribedGroup,
     ShareGroupDescribeRequest,

@@ -10,7 +10,7 @@ from __future__ import annotations
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require, require_all
 from millstream.broker.handler_support.share_groups import share_groups
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import DESCRIBE_TOPIC, READ_GROUP
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.share_groups import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse

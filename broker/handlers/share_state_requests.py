@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import CLUSTER_ACTION
 from millstream.broker.share_coordinator import ShareCoordinator
 from millstream.protocol import Request, Response

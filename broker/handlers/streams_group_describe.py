@@ -13,7 +13,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.hidden_parts import remove_hidden
 from millstream.broker.handlers.describe_groups import describe
 from millstream.broker.handlers.streams_group_heartbeat import check_enabled
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.protocol.messages.streams_groups import (
     DescribedGroup,
     StreamsGroupDescribeRequest,

@@ -27,7 +27,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, require
 from millstream.broker.handler_support.calls import within
 from millstream.broker.metadata import STREAMS_VERSION, finalized, name_some
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import CREATE_TOPIC, DESCRIBE_TOPIC, READ_GROUP
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.groups import STREAMS_PROTOCOL

@@ -8,7 +8,7 @@ from __future__ import annotations
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handler_support.api_permissions import permission_of
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.security import Resource
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode

@@ -16,7 +16,7 @@ from millstream.broker.handler_support.access import check
 from millstream.broker.handler_support.locating import find_by_name
 from millstream.broker.handlers.offset_commit import check_topic
 from millstream.broker.metadata import CONSUMER_OFFSETS
-from millstream.broker.request import Answer, Deferred, HandlerResult, RequestContext
+from millstream.broker.network.request import Answer, Deferred, HandlerResult, RequestContext
 from millstream.broker.security import READ_GROUP, WRITE_TRANSACTIONAL_ID
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.committed_offsets import TxnOffsetCommitRequest, TxnOffsetCommitResponse

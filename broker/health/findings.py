@@ -14,7 +14,7 @@ from enum import StrEnum
 
 import msgspec
 
-from millstream.broker.topic_names import some_partitions
+from millstream.broker.text.topic_names import some_partitions
 
 HEALTH_TAG = 10_000
 # The scopes of a request: the findings of one node, or those of the whole cluster.

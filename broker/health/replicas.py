@@ -12,7 +12,7 @@ from millstream.broker.log import DIVERGED_SUFFIX, UNCOMPARED_SUFFIX, leftover_p
 from millstream.broker.metadata import some_partitions
 from millstream.broker.partition import Partition, PartitionTable
 from millstream.broker.replication import damaged_offsets
-from millstream.broker.text import size_text
+from millstream.broker.text.printing import size_text
 from millstream.wal import Journal
 
 # How many partitions a finding lists. It counts all of them.

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from millstream.broker.metadata import METADATA_VERSION, name_some
-from millstream.broker.releases import release_rank
+from millstream.broker.network.releases import release_rank
 
 COMMAND = "`millstream features upgrade --execute`"
 

@@ -18,9 +18,9 @@ from millstream.broker.metadata.applied_setups import AppliedSetups
 from millstream.broker.metadata.mirrors import Mirror, MirrorTopic, SentPartitions
 from millstream.broker.metadata.records import RESOURCE_BROKER, RESOURCE_TOPIC
 from millstream.broker.metadata.remote_logs import RemoteLog
+from millstream.broker.platform.stored_marks import APART_SUFFIX
 from millstream.broker.security import Acl, DelegationToken, Quotas, ScramCredential
-from millstream.broker.stored_marks import APART_SUFFIX
-from millstream.broker.topic_names import SCHEMAS
+from millstream.broker.text.topic_names import SCHEMAS
 
 # The leader of a partition that has none, because no in-sync replica is active.
 NO_LEADER = -1

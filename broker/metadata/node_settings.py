@@ -20,8 +20,8 @@ from millstream.broker.config import BROKER_DEFINITIONS, MIN_ISR, SCOPES, Broker
 from millstream.broker.config.definition import render
 from millstream.broker.metadata.image import NO_CONFIGS, MetadataImage
 from millstream.broker.metadata.records import RESOURCE_BROKER, ConfigRecord
-from millstream.broker.stored_marks import AUTOMATIC, MIN_ISR_BY_REPLICAS, NODE_SETTINGS_RESOURCE
-from millstream.broker.topic_names import name_some
+from millstream.broker.platform.stored_marks import AUTOMATIC, MIN_ISR_BY_REPLICAS, NODE_SETTINGS_RESOURCE
+from millstream.broker.text.topic_names import name_some
 from millstream.protocol.config_numbers import ConfigSource
 
 # Its keys are node ids.

@@ -26,7 +26,13 @@ from millstream.broker.config.tiering_settings import DELETE_INHERITED
 from millstream.broker.metadata.image import NO_CONFIGS, MetadataImage
 from millstream.broker.metadata.records import RESOURCE_BROKER, ConfigRecord
 from millstream.broker.metadata.remote_logs import EMPTY_REMOTE_LOG, OWNER_MAX, RemoteSegment
-from millstream.broker.stored_marks import END_KEY_PREFIX, NO_OWNER, OBJECTS_RESOURCE, OWNER_KEY, RECOVERED_KEY_PREFIX
+from millstream.broker.platform.stored_marks import (
+    END_KEY_PREFIX,
+    NO_OWNER,
+    OBJECTS_RESOURCE,
+    OWNER_KEY,
+    RECOVERED_KEY_PREFIX,
+)
 
 OBJECT_OWNER = (RESOURCE_BROKER, OBJECTS_RESOURCE)
 # A cluster that notices a clone draws its new number from a block of this size, which their shared number selects.

@@ -9,7 +9,7 @@ from __future__ import annotations
 from millstream.broker.config.group_settings import RESTORE_TIMESTAMP
 from millstream.broker.metadata.image import NO_CONFIGS, MetadataImage
 from millstream.broker.metadata.records import RESOURCE_BROKER, ConfigRecord
-from millstream.broker.stored_marks import REBUILT_KEY, REBUILT_RESOURCE
+from millstream.broker.platform.stored_marks import REBUILT_KEY, REBUILT_RESOURCE
 
 _RESOURCE = (RESOURCE_BROKER, REBUILT_RESOURCE)
 

@@ -23,7 +23,7 @@ from enum import IntEnum
 
 import msgspec
 
-from millstream.broker.stored_marks import NO_OWNER, WRITER_EPOCHS
+from millstream.broker.platform.stored_marks import NO_OWNER, WRITER_EPOCHS
 
 # So that `RemoteSegment.writer` fits into 63 bits.
 OWNER_MAX = 900_000_000

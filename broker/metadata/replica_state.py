@@ -16,7 +16,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from millstream.broker.metadata.image import NO_LEADER, MetadataImage, PartitionImage
-from millstream.broker.stored_marks import MAY_BE_OLD, POWER_FAILURE_PREFIX
+from millstream.broker.platform.stored_marks import MAY_BE_OLD, POWER_FAILURE_PREFIX
 
 # The highest leader epoch that the metadata accepts from stored data. A damaged value must not use up all epochs.
 RECOVERED_EPOCH_MAX = 2**30

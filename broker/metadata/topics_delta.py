@@ -15,7 +15,7 @@ from millstream.broker.metadata.records import (
     PartitionRecord,
     TopicRecord,
 )
-from millstream.broker.topic_names import collision_key, is_internal
+from millstream.broker.text.topic_names import collision_key, is_internal
 from millstream.protocol import ZERO_UUID
 
 # An image remembers names and ids of this many deleted topics, which is as many as one request can create.

@@ -26,7 +26,7 @@ from millstream.broker.metadata import FeatureRange
 from millstream.broker.metadata_log.own_node import MESSAGES_KEPT_MAX, PROBE_TIMEOUT_MS, ConnectionObserver, OwnNode
 from millstream.broker.metadata_log.witnesses import ABANDONED_S
 from millstream.broker.network import Address, PeerUnreachable
-from millstream.broker.request import Deferred, Session
+from millstream.broker.network.request import Deferred, Session
 from millstream.protocol.messages.internal import FetchRaftMessagesRequest, FetchRaftMessagesResponse
 
 RECONNECT_S = 0.1

@@ -15,7 +15,7 @@ from functools import partial
 
 from millstream.broker.metadata_log.own_node import ConnectionObserver
 from millstream.broker.network import Address
-from millstream.broker.request import Session
+from millstream.broker.network.request import Session
 
 # A connection that is silent for this long counts as ended. A host that loses power closes none.
 ABANDONED_S = 30.0

@@ -8,7 +8,7 @@ import os
 import socket
 from collections.abc import Callable
 
-from millstream.broker.hosts import canonical_host, host_and_port, resolver_name
+from millstream.broker.text.hosts import canonical_host, host_and_port, resolver_name
 
 
 async def bind(

@@ -18,8 +18,8 @@ from functools import partial
 from math import inf
 
 from millstream.broker.network.login_settings import NodeUsers
+from millstream.broker.network.request import Session
 from millstream.broker.platform.clock import Clock
-from millstream.broker.request import Session
 from millstream.broker.security import (
     CLIENT_KEYS,
     CLUSTER_NAME,

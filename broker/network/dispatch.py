@@ -21,10 +21,10 @@ from millstream.broker.network.handler_calls import HandlerCall, logger
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.pending_response import PendingResponse
 from millstream.broker.network.produce_bursts import ProduceBursts
+from millstream.broker.network.request import RequestContext, Session
 from millstream.broker.network.request_budget import RequestBudget
 from millstream.broker.network.served_apis import Api, Route, unsupported_version_response
 from millstream.broker.platform.clock import Clock
-from millstream.broker.request import RequestContext, Session
 from millstream.protocol import decoder, response_encoder, sliced_decoder
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ProtocolError

@@ -14,8 +14,8 @@ import msgspec
 
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices, Steps
 from millstream.broker.network.pending_response import PendingResponse
+from millstream.broker.network.request import CloseConnection, Deferred, RequestContext
 from millstream.broker.network.served_apis import Route, error_response
-from millstream.broker.request import CloseConnection, Deferred, RequestContext
 from millstream.protocol import sliced_response_encoder
 from millstream.protocol.errors import ErrorCode, KafkaError
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 from urllib.parse import urlsplit
 
-from millstream.broker.hosts import comparable_host, ip_address_of, is_same_host
+from millstream.broker.text.hosts import comparable_host, ip_address_of, is_same_host
 
 
 class HttpError(Exception):

@@ -12,8 +12,8 @@ from functools import partial
 
 import h11
 
-from millstream.broker.hosts import certificate_name
 from millstream.broker.platform.host_names import HostNames
+from millstream.broker.text.hosts import certificate_name
 
 PART_BYTES = 64 * 1024
 

@@ -15,9 +15,9 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 from millstream.broker.event_loop.load_limit import LoadLimit
-from millstream.broker.hosts import host_and_port
 from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse, json_response
 from millstream.broker.platform.program_files import PROGRAM_CHANGED, has_program_changed
+from millstream.broker.text.hosts import host_and_port
 
 if TYPE_CHECKING:
     import ssl

@@ -16,8 +16,8 @@ from millstream.broker.network.connection import Connection
 from millstream.broker.network.dispatch import Dispatcher
 from millstream.broker.network.login import Login, Logins
 from millstream.broker.network.login_settings import LoginRules
+from millstream.broker.network.request import Session
 from millstream.broker.network.tls import TlsAcceptor, TlsRules
-from millstream.broker.request import Session
 from millstream.broker.security import RateMeter
 
 logger = logging.getLogger(__name__)

@@ -8,8 +8,8 @@ from hmac import compare_digest
 from typing import ParamSpec, TypeVar
 
 from millstream.broker.event_loop.background import in_worker
+from millstream.broker.network.request import Session
 from millstream.broker.platform.outside_threads import OutsideThreads
-from millstream.broker.request import Session
 from millstream.broker.security import (
     CLUSTER_NAME,
     AuditLog,

@@ -16,7 +16,6 @@ from typing import cast
 
 from millstream import __version__
 from millstream.broker.event_loop.tasks import TaskKind, start_task
-from millstream.broker.hosts import certificate_name, host_and_port
 from millstream.broker.network.peer_link import Address, PeerLink, PeerUnreachable
 from millstream.broker.network.peer_versions import (
     API_VERSIONS_VERSION,
@@ -25,10 +24,11 @@ from millstream.broker.network.peer_versions import (
     identity_in,
     release_in,
 )
+from millstream.broker.network.releases import UNNAMED_RELEASE, too_old
 from millstream.broker.platform.host_names import NEXT_ADDRESS_S, HostNames
-from millstream.broker.releases import UNNAMED_RELEASE, too_old
 from millstream.broker.security import LoginFailed
 from millstream.broker.security.client import ClientSecurity
+from millstream.broker.text.hosts import certificate_name, host_and_port
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.api_versions import ApiVersionsResponse
 

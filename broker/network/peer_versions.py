@@ -21,7 +21,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from millstream import __version__
-from millstream.broker.releases import PREVIOUS_RELEASE
+from millstream.broker.network.releases import PREVIOUS_RELEASE
 from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, ApiKey, PrivateApiKey
 from millstream.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from millstream.protocol.messages.cluster import RELEASE_TAG

@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 from millstream.broker.event_loop.slices import Steps, finish
 from millstream.broker.network.client_quotas import ClientQuotas
-from millstream.broker.request import CloseConnection, Deferred, EncodedResponse, PartlyEncoded, Session
+from millstream.broker.network.request import CloseConnection, Deferred, EncodedResponse, PartlyEncoded, Session
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.encoding import DETACHED_BYTES_MIN, Detached, SlicedEncoder
 from millstream.protocol.encoding import Encoder as MessageEncoder

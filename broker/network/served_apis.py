@@ -8,7 +8,7 @@ from typing import Any
 
 from millstream.broker.network.connection import Connection
 from millstream.broker.network.pending_response import Encoder, PendingResponse, StartedRequest
-from millstream.broker.request import HandlerResult, RequestContext
+from millstream.broker.network.request import HandlerResult, RequestContext
 from millstream.protocol import Message
 from millstream.protocol.api_keys import ApiKey, PrivateApiKey
 from millstream.protocol.errors import ErrorCode

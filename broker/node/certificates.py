@@ -22,7 +22,6 @@ from millstream.broker.config import BrokerConfig, ConfigError, ListenerSecurity
 from millstream.broker.config.listener_security import LISTENER_PREFIX
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.health.findings import Finding, Kind, Severity
-from millstream.broker.hosts import host_and_port
 from millstream.broker.metadata import MetadataImage, MetadataPublisher
 from millstream.broker.metadata_log import NO_ADDRESS
 from millstream.broker.network import Address, PeerUnreachable
@@ -37,6 +36,7 @@ from millstream.broker.security.tls import (
     with_stores_read,
 )
 from millstream.broker.security.tls_trials import Uses, changed_identity, failed_trial, is_like_former_client
+from millstream.broker.text.hosts import host_and_port
 
 logger = logging.getLogger(__name__)
 

@@ -7,8 +7,8 @@ import logging
 from collections.abc import Mapping
 from functools import partial
 
-from millstream.broker.hosts import canonical_host, ip_address_of
 from millstream.broker.platform.host_names import LOOKUP_TIMEOUT_S, LookUp
+from millstream.broker.text.hosts import canonical_host, ip_address_of
 
 logger = logging.getLogger(__name__)
 

@@ -21,10 +21,10 @@ from millstream.broker.metadata import (
     MetadataImage,
     finalized,
 )
+from millstream.broker.network.request import internal_session
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.partition import LargeBatches, PartitionTable, TieredStorage
-from millstream.broker.request import internal_session
 from millstream.broker.transactions import BrokerChannel, MarkerWriter, TransactionCoordinator
 
 if TYPE_CHECKING:

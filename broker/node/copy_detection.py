@@ -17,7 +17,6 @@ from millstream.broker.cluster import ControllerChannel
 from millstream.broker.cluster.quorum_config import member_addresses
 from millstream.broker.controller import Controller
 from millstream.broker.event_loop.background import Drainer
-from millstream.broker.hosts import comparable_host, host_and_port
 from millstream.broker.metadata import (
     MetadataImage,
     Place,
@@ -29,6 +28,7 @@ from millstream.broker.metadata import (
 )
 from millstream.broker.metadata_log import RaftQuorum
 from millstream.broker.node.core import NodeCore
+from millstream.broker.text.hosts import comparable_host, host_and_port
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.internal import RemoteLogRequest, RemoteLogResponse
 

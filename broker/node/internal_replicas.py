@@ -34,7 +34,7 @@ from millstream.broker.metadata import (
     MetadataPublisher,
     TopicImage,
 )
-from millstream.broker.request import RequestContext, internal_session
+from millstream.broker.network.request import RequestContext, internal_session
 from millstream.protocol import Request, Response
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError

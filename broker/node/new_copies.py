@@ -23,7 +23,7 @@ from millstream.broker.health.replicas import waiting_copy_findings
 from millstream.broker.log import LogManager
 from millstream.broker.node.core import NodeCore
 from millstream.broker.partition import PartitionTable
-from millstream.broker.text import size_text
+from millstream.broker.text.printing import size_text
 from millstream.protocol import TopicIdPartition
 from millstream.wal import StorageError
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from millstream.broker.cluster import stands_alone
 from millstream.broker.config import BrokerConfig, ConfigError, parse_super_users
-from millstream.broker.hosts import is_loopback
+from millstream.broker.text.hosts import is_loopback
 
 ANONYMOUS = "User:ANONYMOUS"
 

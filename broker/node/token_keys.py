@@ -12,14 +12,14 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from importlib.util import find_spec
 
-from millstream.broker.blocking_http import FAILURES, ResponseTooLarge, cause_of
 from millstream.broker.config import ConfigError, SecuritySettings
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.task_failures import RECURS_AFTER_S, raise_if_stopping
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.health.background import service_finding
 from millstream.broker.health.findings import Finding
-from millstream.broker.installation import how_to_install_extra
+from millstream.broker.platform.blocking_http import FAILURES, ResponseTooLarge, cause_of
+from millstream.broker.platform.installation import how_to_install_extra
 from millstream.broker.platform.outside_threads import OutsideThreads
 from millstream.broker.security.identity_provider import advice_for, provider_client, retried
 from millstream.broker.security.oauthbearer import TokenKeys, TokenRules

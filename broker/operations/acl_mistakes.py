@@ -9,9 +9,9 @@ from __future__ import annotations
 import re
 from ipaddress import ip_address
 
-from millstream.broker.hosts import parse_host
 from millstream.broker.security import Acl, AclEffect, PatternType, Resource, host_problem
-from millstream.broker.topic_names import topic_name_problem
+from millstream.broker.text.hosts import parse_host
+from millstream.broker.text.topic_names import topic_name_problem
 
 _ALL = "*"
 

@@ -12,7 +12,7 @@ from millstream.broker.client.offsets import end_offsets, epoch_end, replica_end
 from millstream.broker.client.reassignments import elect_leaders
 from millstream.broker.operations.plan import Plan
 from millstream.broker.operations.rewinding import Rewound, rewind_positions
-from millstream.broker.topic_names import is_internal
+from millstream.broker.text.topic_names import is_internal
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
 # The end offset of each running replica, by partition and node id.

@@ -19,7 +19,7 @@ from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.client.producer import Producer
 from millstream.broker.operations.plan import Plan
 from millstream.broker.platform.real_time import monotonic_s
-from millstream.broker.text import count_text, duration_text
+from millstream.broker.text.printing import count_text, duration_text
 from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.records import Header, Record, RecordColumns

@@ -26,8 +26,8 @@ from millstream.broker.client.offsets import commit_offsets, committed_in_full, 
 from millstream.broker.client.share_groups import forget_topics, set_start_offsets, share_offsets
 from millstream.broker.operations.dead_letters import redriven_queue
 from millstream.broker.operations.plan import Plan
-from millstream.broker.text import count_text
-from millstream.broker.topic_names import name_some
+from millstream.broker.text.printing import count_text
+from millstream.broker.text.topic_names import name_some
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
 

@@ -22,7 +22,7 @@ from millstream.broker.config.move_throttles import (
     without_partitions,
 )
 from millstream.broker.operations.placement import Move
-from millstream.broker.topic_names import name_some
+from millstream.broker.text.topic_names import name_some
 from millstream.protocol import KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 

@@ -23,8 +23,8 @@ from millstream.broker.config import MIN_ISR
 from millstream.broker.operations.move_throttles import MoveThrottle
 from millstream.broker.operations.placement import Move, Placement, moves_to
 from millstream.broker.operations.plan import Plan
-from millstream.broker.text import count_text
-from millstream.broker.topic_names import name_partitions
+from millstream.broker.text.printing import count_text
+from millstream.broker.text.topic_names import name_partitions
 from millstream.protocol import ErrorCode, TopicPartition
 from millstream.protocol.messages.cluster import MACHINE_TAG
 

@@ -16,9 +16,9 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, first_offsets, found_or_end, list_offsets
 from millstream.broker.client.records import delete_records
 from millstream.broker.operations.plan import Plan
+from millstream.broker.operations.state_topics import POLICY
 from millstream.broker.operations.topics import state_in
-from millstream.broker.state_topics import POLICY
-from millstream.broker.text import count_text
+from millstream.broker.text.printing import count_text
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
 # The offset that means "delete all records", as in the files of kafka-delete-records.

@@ -14,7 +14,7 @@ from millstream.broker.client.offsets import available_offsets, found_or_end, of
 from millstream.broker.client.reassignments import leader_sizes
 from millstream.broker.client.segment_reports import SegmentReport
 from millstream.broker.operations.retention import POLICY, RETENTION, RETENTION_BYTES, Limits, kept_offset, limit_of
-from millstream.broker.text import count_text, duration_text, size_text
+from millstream.broker.text.printing import count_text, duration_text, size_text
 from millstream.protocol import KafkaError, TopicPartition
 
 # What expires within this time counts as lost by the change. It is the usual interval of the checks of retention.

@@ -18,7 +18,7 @@ from millstream.broker.client.transactions import (
     write_abort_marker,
 )
 from millstream.broker.operations.plan import Plan
-from millstream.broker.topic_names import TRANSACTION_STATE, name_partitions
+from millstream.broker.text.topic_names import TRANSACTION_STATE, name_partitions
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.transaction_states import TransactionState
 

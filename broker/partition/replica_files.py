@@ -27,7 +27,7 @@ from millstream.broker.metadata import (
     power_failure_offset,
 )
 from millstream.broker.partition.high_watermark_file import incomplete_partitions
-from millstream.broker.stored_marks import FILES_LOST
+from millstream.broker.platform.stored_marks import FILES_LOST
 
 logger = logging.getLogger(__name__)
 

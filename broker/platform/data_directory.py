@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from millstream.broker.stored_marks import LOCK_ENDING, LOCK_ENDING_WITHOUT_LINEAGE
+from millstream.broker.platform.stored_marks import LOCK_ENDING, LOCK_ENDING_WITHOUT_LINEAGE
 
 LOCK_FILE = ".lock"
 BACKUP_LOCK_FILE = ".backup.lock"

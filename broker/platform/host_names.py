@@ -14,7 +14,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 
-from millstream.broker.hosts import resolver_name
+from millstream.broker.text.hosts import resolver_name
 
 # The shortest time from the end of one look-up of a name to the start of the next.
 LOOKUP_PAUSE_S = 0.5

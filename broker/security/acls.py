@@ -8,8 +8,8 @@ from ipaddress import IPv6Address, ip_address, ip_network
 
 import msgspec
 
-from millstream.broker.hosts import canonical_host
 from millstream.broker.security.permissions import Operation, Resource
+from millstream.broker.text.hosts import canonical_host
 from millstream.protocol.messages.acls import ANY, MATCH
 
 # Wildcards: the first matches any principal, the second any host or resource name.

@@ -20,10 +20,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 
-from millstream.broker.hosts import canonical_host
 from millstream.broker.security.acls import ANY_PRINCIPAL, WILDCARD, Acl, AclEffect, PatternType, is_at
 from millstream.broker.security.audit import AuditLog
 from millstream.broker.security.permissions import Operation, Resource
+from millstream.broker.text.hosts import canonical_host
 
 # Cached decisions. Clients choose the names of resources, so both the number and the length are limited.
 DECISIONS_MAX = 50_000

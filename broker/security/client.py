@@ -10,7 +10,7 @@ from functools import partial
 from types import ModuleType
 
 from millstream.broker.config import ConfigError
-from millstream.broker.installation import how_to_install_extra
+from millstream.broker.platform.installation import how_to_install_extra
 from millstream.broker.security.login import ClientExchange, PlainClient
 from millstream.broker.security.scram import SCRAM_MECHANISMS, ScramClient
 

@@ -20,7 +20,6 @@ from millstream.broker.config.image_environment import jaas_file_of
 from millstream.broker.config.jaas import KERBEROS, OAUTHBEARER, LoginModule, parse_jaas
 from millstream.broker.config.listener_security import MECHANISMS, security_of
 from millstream.broker.config.listeners import SECURITY_PROTOCOLS
-from millstream.broker.properties import read_properties_file
 from millstream.broker.security.client import (
     CLIENT_MECHANISMS,
     PASSWORD_MECHANISMS,
@@ -31,6 +30,7 @@ from millstream.broker.security.client import (
 from millstream.broker.security.config_providers import fill_placeholders
 from millstream.broker.security.login import ClientExchange
 from millstream.broker.security.tls import client_context, read_client_key, read_trust_store
+from millstream.broker.text.properties import read_properties_file
 
 __all__ = [
     "ConfigError",

@@ -21,8 +21,8 @@ from functools import partial
 from pathlib import Path
 
 from millstream.broker.config import ConfigError
-from millstream.broker.properties import read_properties_file
-from millstream.broker.text_files import TextFileError, read_text_file
+from millstream.broker.text.files import TextFileError, read_text_file
+from millstream.broker.text.properties import read_properties_file
 
 _PACKAGE = "org.apache.kafka.common.config.provider."
 _PLACEHOLDER = re.compile(r"\$\{([^:{}]*):(?:([^:}]*):)?([^}]*)\}")

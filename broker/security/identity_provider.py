@@ -9,8 +9,8 @@ from http import HTTPStatus
 from typing import TypeVar
 from urllib.error import HTTPError
 
-from millstream.broker.blocking_http import HttpClient
 from millstream.broker.config.listener_security import security_of
+from millstream.broker.platform.blocking_http import HttpClient
 from millstream.broker.security.tls import client_context
 
 TIMEOUT_S = 10.0

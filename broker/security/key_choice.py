@@ -12,7 +12,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
 
-from millstream.broker.hosts import comparable_host
 from millstream.broker.security.der import (
     MALFORMED,
     hosts_of,
@@ -23,6 +22,7 @@ from millstream.broker.security.der import (
     validity_of,
 )
 from millstream.broker.security.key_stores import KeyStore, certificates_in
+from millstream.broker.text.hosts import comparable_host
 
 # The types of keys by object id, as OpenSSL names them in cipher suites. All other types are elliptic curves.
 RSA, DSA, CURVE = "auth-rsa", "auth-dss", "auth-ecdsa"

@@ -21,9 +21,9 @@ from base64 import b64encode
 from collections.abc import Callable, Mapping
 from urllib.parse import quote_plus, urlencode, urlsplit
 
-from millstream.broker.blocking_http import FAILURES, reason_of
 from millstream.broker.config import ConfigError
 from millstream.broker.config.listener_security import refuse_login_in
+from millstream.broker.platform.blocking_http import FAILURES, reason_of
 from millstream.broker.security.identity_provider import advice_for, provider_client, retried
 from millstream.broker.security.login import LoginFailed
 

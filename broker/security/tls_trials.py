@@ -16,10 +16,10 @@ from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 
 from millstream.broker.config import SecuritySettings
-from millstream.broker.hosts import certificate_name
 from millstream.broker.security.der import alternative_names_of, issuer_of, subject_of
 from millstream.broker.security.key_stores import certificates_in, pem_of
 from millstream.broker.security.tls import SettingsWithKeys, client_context, read_client_key, server_context
+from millstream.broker.text.hosts import certificate_name
 
 # Enough for TLS 1.2, and for TLS 1.3 with a repeated hello.
 HANDSHAKE_ROUNDS = 4

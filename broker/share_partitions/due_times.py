@@ -20,7 +20,7 @@ from decimal import Decimal
 from typing import NamedTuple
 
 from millstream.broker.share_partitions.log_reader import UNPACKED_BYTES_MAX
-from millstream.broker.times import iso_milliseconds, looks_like_seconds
+from millstream.broker.text.times import iso_milliseconds, looks_like_seconds
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.primitives import Buffer
 from millstream.protocol.records import BatchHeader, Record, read_record_block, read_records

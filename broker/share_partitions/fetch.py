@@ -10,9 +10,9 @@ from typing import Protocol
 
 from millstream.broker.event_loop.slices import Slices, Steps, finish
 from millstream.broker.fetching import News, hold_errors
+from millstream.broker.network.request import Deferred
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
-from millstream.broker.request import Deferred
 from millstream.broker.share_partitions.sessions import Outcome, Sender, ShareSession
 from millstream.broker.share_partitions.share_partition import Fetched, FetchLimits, SharePartition
 from millstream.broker.share_partitions.table import SharePartitionTable

@@ -14,7 +14,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
-from millstream.broker.amounts import iso_duration_ms
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.callbacks import ignore
 from millstream.broker.event_loop.slices import Steps
@@ -23,6 +22,7 @@ from millstream.broker.log import AbortedTransaction, ColdRead, NotCached, Parti
 from millstream.broker.partition import IsolationLevel, Partition, RemoteBatches, RemoteRecords
 from millstream.broker.share_partitions.record_locks import Acquired
 from millstream.broker.share_partitions.record_ranges import Span
+from millstream.broker.text.amounts import iso_duration_ms
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import (
     CONTROL_BIT,

@@ -9,9 +9,9 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.metadata import MetadataPublisher
+from millstream.broker.network.request import Deferred
 from millstream.broker.partition import Partition, PartitionTable, RemoteRecords
 from millstream.broker.platform.clock import ExpiryClock
-from millstream.broker.request import Deferred
 from millstream.broker.share_coordinator.client import ShareStateClient
 from millstream.broker.share_coordinator.records import SharePartitionId
 from millstream.broker.share_partitions.dead_letter_queues import DeadLetterCounts, DeadLetterQueues

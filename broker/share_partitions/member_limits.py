@@ -18,8 +18,8 @@ from __future__ import annotations
 import logging
 from dataclasses import dataclass
 
-from millstream.broker.client_quirks import ClientSoftware
 from millstream.broker.config.group_configs import GroupConfig
+from millstream.broker.network.client_quirks import ClientSoftware
 
 logger = logging.getLogger(__name__)
 

@@ -20,8 +20,8 @@ from typing import Protocol, TypeAlias
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.fetching import News
+from millstream.broker.network.request import Session
 from millstream.broker.partition import Partition
-from millstream.broker.request import Session
 from millstream.broker.share_coordinator.records import SharePartitionId
 from millstream.broker.share_partitions.record_locks import REJECT, RENEW, Acknowledgement
 from millstream.broker.share_partitions.share_partition import SharePartition

@@ -23,8 +23,8 @@ from millstream.broker.coordination import (
 )
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.metadata import TRANSACTION_STATE, TRANSACTION_VERSION, MetadataPublisher, finalized
-from millstream.broker.patterns import name_matcher
 from millstream.broker.platform.clock import ExpiryClock
+from millstream.broker.text.patterns import name_matcher
 from millstream.broker.transactions.limits import TransactionLimits
 from millstream.broker.transactions.marker_writer import MarkerWriter
 from millstream.broker.transactions.markers import MarkerSender, SendToBroker

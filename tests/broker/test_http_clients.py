@@ -19,13 +19,13 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from support.network.canned_http import answer, serving
 
-from millstream.broker.blocking_http import FAILURES, REDIRECTS_MAX, HttpClient, ResponseTooLarge, reason_of
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.node_control import call_node
 from millstream.broker.client.registry import RegistryClient, RegistryRefused
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.network.http_client import exchange
 from millstream.broker.node.token_keys import DOCUMENT_BYTES_MAX, TokenKeySource
+from millstream.broker.platform.blocking_http import FAILURES, REDIRECTS_MAX, HttpClient, ResponseTooLarge, reason_of
 from millstream.broker.security.login import LoginFailed
 from millstream.broker.security.oauth_client import TokenSource
 
@@ -308,7 +308,7 @@ def test_health_command_imports_no_http_library():
 @pytest.mark.slow
 def test_log_of_a_node_never_has_the_query_of_a_request():
     code = (
-        "import logging, sys; from millstream.broker.blocking_http import HttpClient\n"
+        "import logging, sys; from millstream.broker.platform.blocking_http import HttpClient\n"
         "from millstream.broker.tools.cli.node_log import log_to_stderr; log_to_stderr('DEBUG')\n"
         "with HttpClient(timeout_s=30).request('GET', sys.argv[1]) as response: logging.debug(response.status)"
     )

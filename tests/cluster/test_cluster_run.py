@@ -122,10 +122,10 @@ def visit():
 
 directory = pathlib.Path(os.environ["MILLSTREAM_CLUSTER"])
 restart()
-with open("millstream/broker/text.py", "a") as loaded:
+with open("millstream/broker/text/printing.py", "a") as loaded:
     print("NEW = 1", file=loaded)
 with open("millstream/broker/extensions/console/__init__.py", "a") as not_loaded:
-    print("from millstream.broker.text import NEW", file=not_loaded)
+    print("from millstream.broker.text.printing import NEW", file=not_loaded)
 visit()
 restart()
 visit()

@@ -17,7 +17,7 @@ from support.processes.confluent import DEADLINE_S, consumer, deliver, producer,
 from support.processes.former_version import commit_of, former_version, releases, run_former
 from support.waiting import wait_until
 
-from millstream.broker.releases import BASE_LEVEL
+from millstream.broker.network.releases import BASE_LEVEL
 from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.exhaustive

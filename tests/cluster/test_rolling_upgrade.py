@@ -27,7 +27,7 @@ from support.waiting import wait_until
 from millstream import __version__
 from millstream.broker.config import MIN_ISR
 from millstream.broker.metadata import METADATA_VERSION, RESOURCE_TOPIC
-from millstream.broker.releases import BASE_LEVEL
+from millstream.broker.network.releases import BASE_LEVEL
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.messages.api_versions import ApiVersionsRequest
 from millstream.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource

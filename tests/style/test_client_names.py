@@ -1,4 +1,4 @@
-"""Only `broker/client_quirks.py` decides by the name of a client's software."""
+"""Only `broker/network/client_quirks.py` decides by the name of a client's software."""
 
 import re
 
@@ -17,7 +17,7 @@ def test_no_module_compares_the_name_of_a_client():
 
 
 def test_every_quirk_names_a_test_that_exists():
-    source = (ROOT / "broker/client_quirks.py").read_text()
+    source = (ROOT / "broker/network/client_quirks.py").read_text()
     named = re.findall(r"(test_\w+)?\n +self\.\w+ = is_", source)
     tests = "".join(path.read_text() for path in (ROOT / "tests").rglob("test_*.py"))
 

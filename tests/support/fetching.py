@@ -13,8 +13,15 @@ from millstream.broker.event_loop.slices import finish
 from millstream.broker.handlers import fetch
 from millstream.broker.log import AppendOrigin
 from millstream.broker.metadata import PartitionImage, RemoveTopicRecord
+from millstream.broker.network.request import (
+    ANONYMOUS,
+    Deferred,
+    EncodedResponse,
+    PartlyEncoded,
+    RequestContext,
+    Session,
+)
 from millstream.broker.platform.clock import ExpiryClock
-from millstream.broker.request import ANONYMOUS, Deferred, EncodedResponse, PartlyEncoded, RequestContext, Session
 from millstream.broker.security import Operation, Resource
 from millstream.broker.security.acls import Acl, AclEffect, PatternType
 from millstream.broker.security.audit import AuditLog

@@ -32,7 +32,7 @@ from millstream.broker.metadata import (
     TopicImage,
     is_internal,
 )
-from millstream.broker.patterns import name_matcher
+from millstream.broker.text.patterns import name_matcher
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 # A new mirrored topic has unlimited retention until the source's settings are copied. With this cluster's default

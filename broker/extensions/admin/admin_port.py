@@ -24,9 +24,9 @@ from millstream.broker.config import local_host
 from millstream.broker.extensions.admin.console_access import needs_login, why_no_console
 from millstream.broker.extensions.admin.health_checks import health_response
 from millstream.broker.extensions.admin.sources import MetricsSources
-from millstream.broker.hosts import host_and_port
 from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse, is_expected_host, is_same_site
 from millstream.broker.network.http_server import HttpServer, cannot_listen
+from millstream.broker.text.hosts import host_and_port
 
 if TYPE_CHECKING:
     import ssl

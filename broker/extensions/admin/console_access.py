@@ -7,7 +7,7 @@ visitors have to log in as well.
 from __future__ import annotations
 
 from millstream.broker.config import BrokerConfig, clients_need_login
-from millstream.broker.hosts import is_loopback
+from millstream.broker.text.hosts import is_loopback
 
 
 def needs_login(config: BrokerConfig) -> bool:

@@ -25,7 +25,7 @@ from millstream.broker.handlers.produce.fast_path import FastProduce
 from millstream.broker.metadata import MetadataDelta, MetadataImage
 from millstream.broker.network import Api, BeginFast, Connection, Encoder, PendingResponse
 from millstream.broker.network.pending_response import ResponseConnection, StartedRequest
-from millstream.broker.request import CloseConnection, EncodedResponse, RequestContext
+from millstream.broker.network.request import CloseConnection, EncodedResponse, RequestContext
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.encoding import SlicedEncoder, counting_encoder, sliced_counting_encoder
 from millstream.protocol.errors import ErrorCode

@@ -31,8 +31,8 @@ from millstream.broker.extensions.admin.sources import MetricsSources
 from millstream.broker.extensions.admin.text_format import Sample, family, labels, single, summary
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.cluster_health import findings_of_cluster
-from millstream.broker.hosts import host_and_port
 from millstream.broker.metadata import NO_LEADER, BrokerRegistration, MetadataImage, PartitionImage
+from millstream.broker.text.hosts import host_and_port
 from millstream.protocol.errors import ErrorCode
 
 T = TypeVar("T")

@@ -14,7 +14,7 @@ from millstream.broker.handler_support.calls import answer
 from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.handlers import APIS
 from millstream.broker.network import PeerConnection, PeerUnreachable, PeerVersions
-from millstream.broker.request import Deferred, RequestContext, Session, internal_session
+from millstream.broker.network.request import Deferred, RequestContext, Session, internal_session
 from millstream.protocol import Request, Response
 from millstream.protocol.messages.fetch import FetchResponse
 from millstream.wal import StorageError

@@ -10,7 +10,7 @@ from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.handlers import describe_share_group_offsets
-from millstream.broker.request import RequestContext, internal_session
+from millstream.broker.network.request import RequestContext, internal_session
 from millstream.protocol import TopicPartition
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.messages.share_groups import (

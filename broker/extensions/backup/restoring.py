@@ -60,7 +60,7 @@ from millstream.broker.metadata_log import (
     write_meta_properties,
 )
 from millstream.broker.platform.data_directory import DirectoryLock
-from millstream.broker.text import count_text
+from millstream.broker.text.printing import count_text
 from millstream.checksum import crc32c
 from millstream.wal import CorruptionError, OsFilesystem, StorageError, read_committed, write_atomically
 

@@ -29,7 +29,7 @@ from millstream.broker.extensions.console.topics.topic_actions import (
     delete_topic,
 )
 from millstream.broker.network.http import HttpError
-from millstream.broker.state_topics import (
+from millstream.broker.operations.state_topics import (
     StateChange,
     warn_of_change,
 )

@@ -35,7 +35,7 @@ from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.transactions import HANGING, BlockingTransaction, blocking_transactions, plan_abort
 from millstream.broker.security import DESCRIBE_CLUSTER, DESCRIBE_TRANSACTIONAL_ID, READ_TOPIC, Resource
-from millstream.broker.text import count_text
+from millstream.broker.text.printing import count_text
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.list_offsets import LATEST
 

@@ -31,7 +31,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     with_code,
 )
 from millstream.broker.network.http import HttpError
-from millstream.broker.text import plain_text
+from millstream.broker.text.printing import plain_text
 
 Form = Mapping[str, str]
 

@@ -44,7 +44,7 @@ from millstream.broker.extensions.console.rendering.times import time_element
 from millstream.broker.metadata.mirrors import MirrorState
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import DESCRIBE_CLUSTER
-from millstream.broker.text import count_text
+from millstream.broker.text.printing import count_text
 from millstream.protocol.messages.internal import MirrorsRequest
 
 ACTIONS = {

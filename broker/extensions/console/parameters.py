@@ -10,7 +10,6 @@ from dataclasses import replace
 from http import HTTPStatus
 from typing import TypeVar
 
-from millstream.broker.amounts import relative_time_ms
 from millstream.broker.extensions.console.cluster.cluster_views import SORT_KEYS, TopicQuery
 from millstream.broker.extensions.console.messages.chosen_fields import FIELDS_MAX
 from millstream.broker.extensions.console.messages.condition import Condition, Place
@@ -19,9 +18,10 @@ from millstream.broker.extensions.console.messages.messages import COUNT_DEFAULT
 from millstream.broker.extensions.console.messages.positions import Bookmark, parse_positions
 from millstream.broker.extensions.schemas.values.exact_key import ExactKey
 from millstream.broker.network.http import HttpError
-from millstream.broker.number_types import NumberType
 from millstream.broker.operations.partitioners import Partitioner
-from millstream.broker.times import check_milliseconds, iso_milliseconds
+from millstream.broker.text.amounts import relative_time_ms
+from millstream.broker.text.number_types import NumberType
+from millstream.broker.text.times import check_milliseconds, iso_milliseconds
 
 OFFSET_MAX = 2**63 - 1
 _OFF = ("", "false", "0", "no", "off")

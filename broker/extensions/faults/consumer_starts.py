@@ -32,8 +32,8 @@ from typing import Any, TypeAlias
 
 from millstream.broker.extensions.faults.injection import FULL, serve_request
 from millstream.broker.network import Api, Connection
+from millstream.broker.network.request import RequestContext, Session
 from millstream.broker.platform.real_time import monotonic_s
-from millstream.broker.request import RequestContext, Session
 from millstream.protocol import ApiKey, ProtocolError, TopicPartition, decode
 from millstream.protocol.fetch_bytes import SplitFetch, fetch_layout
 from millstream.protocol.messages.consumer_protocol import ConsumerProtocolSubscription, decode_embedded

@@ -15,7 +15,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.groups import GroupDescription, find_group
 from millstream.broker.client.offsets import committed_offsets
 from millstream.broker.client.share_groups import share_offsets
-from millstream.broker.topic_names import name_some
+from millstream.broker.text.topic_names import name_some
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.groups import CONSUMER_PROTOCOL, SHARE_PROTOCOL
 

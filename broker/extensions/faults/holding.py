@@ -22,7 +22,7 @@ from typing import Any
 from millstream.broker.extensions.faults.injection import serve_request
 from millstream.broker.extensions.faults.refusals import refusal
 from millstream.broker.network import Api
-from millstream.broker.request import RequestContext, Session
+from millstream.broker.network.request import RequestContext, Session
 from millstream.protocol import ApiKey, ErrorCode
 
 # A hold ends by itself when a request has waited for this long, because the test may have been interrupted.

@@ -15,12 +15,12 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from millstream.broker.client_quirks import ClientSoftware
 from millstream.broker.extensions.faults.refusals import refusal
 from millstream.broker.extensions.faults.rules import GROUP_LISTS, TOPIC_LISTS, FaultAction, FaultRule, FaultRules
 from millstream.broker.handler_support.calls import call
 from millstream.broker.network import Api
-from millstream.broker.request import CloseConnection, Deferred, EncodedResponse, RequestContext
+from millstream.broker.network.client_quirks import ClientSoftware
+from millstream.broker.network.request import CloseConnection, Deferred, EncodedResponse, RequestContext
 from millstream.protocol import decode
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode

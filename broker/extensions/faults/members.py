@@ -36,8 +36,8 @@ from millstream.broker.extensions.faults.injection import serve_request
 from millstream.broker.extensions.faults.refusals import refusal
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.network import Api
+from millstream.broker.network.request import RequestContext, Session
 from millstream.broker.platform.real_time import monotonic_s
-from millstream.broker.request import RequestContext, Session
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicIdPartition
 
 # How many members that have ended without leaving are remembered.

@@ -29,9 +29,9 @@ from millstream.broker.config.definition import (
 )
 from millstream.broker.config.listeners import SECURITY_PROTOCOLS
 from millstream.broker.metadata import MERGING_MIN_LEVEL, METADATA_VERSION, SCHEMAS, MetadataImage, finalized
-from millstream.broker.patterns import name_matcher
 from millstream.broker.security.client_config import client_security
-from millstream.broker.topic_names import topic_name_problem
+from millstream.broker.text.patterns import name_matcher
+from millstream.broker.text.topic_names import topic_name_problem
 from millstream.protocol.config_numbers import ConfigType
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import Compression

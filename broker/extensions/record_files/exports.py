@@ -31,8 +31,8 @@ def placing(parse: Parser, placement: Placement, advice: str = "") -> Parser:
 def origin_of(line: bytes) -> Origin | None:
     """None if the line is not exported."""
     # Imported late: most imports have no JSON.
-    from millstream.broker.exact_json import read_exactly
     from millstream.broker.extensions.record_files.json_import import is_exported
+    from millstream.broker.text.exact_json import read_exactly
 
     if not is_exported(line):
         return None

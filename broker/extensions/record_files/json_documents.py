@@ -11,7 +11,7 @@ from operator import itemgetter
 
 from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.extensions.record_files.line_checks import ONE_LINE_EACH, Chunk, LineChecks
-from millstream.broker.text import count_text
+from millstream.broker.text.printing import count_text
 
 # More blank lines in a row than these are not an editor's leftovers.
 BLANK_END_LINES_MAX = 100_000

@@ -17,8 +17,8 @@ from typing import Any
 
 import msgspec
 
-from millstream.broker.exact_json import read_exactly, rewrite_exactly, write_exactly
 from millstream.broker.extensions.record_files.templates import Block, Decode, Decoded, filled
+from millstream.broker.text.exact_json import read_exactly, rewrite_exactly, write_exactly
 from millstream.protocol.records import Header
 
 _encode = msgspec.json.Encoder().encode

@@ -13,15 +13,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
-from millstream.broker.exact_json import json_problem, parse_json, read_number
 from millstream.broker.extensions.record_files.json_documents import UNFINISHED, is_unfinished_json
 from millstream.broker.extensions.record_files.json_export import original_of, plain_field
 from millstream.broker.extensions.record_files.json_usual import usual_records, usual_timestamps
 from millstream.broker.extensions.record_files.line_checks import ONE_LINE_EACH, InvalidLine, Lines
 from millstream.broker.extensions.record_files.parsing import Encoders, Reporter, each_line
 from millstream.broker.extensions.schemas.values.framing import SIDES, Side, framed, schema_header, with_schema_header
-from millstream.broker.number_types import NumberType
-from millstream.broker.times import looks_like_seconds
+from millstream.broker.text.exact_json import json_problem, parse_json, read_number
+from millstream.broker.text.number_types import NumberType
+from millstream.broker.text.times import looks_like_seconds
 from millstream.protocol.records import Header
 
 if TYPE_CHECKING:

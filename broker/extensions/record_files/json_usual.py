@@ -9,9 +9,9 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from millstream.broker.client.new_records import NewRecords
-from millstream.broker.exact_json import NOT_DECODED, keeps_all_names
 from millstream.broker.extensions.record_files.line_checks import Lines
-from millstream.broker.times import looks_like_seconds
+from millstream.broker.text.exact_json import NOT_DECODED, keeps_all_names
+from millstream.broker.text.times import looks_like_seconds
 
 _Number = Annotated[int, msgspec.Meta(ge=-(2**63) + 1, le=2**63 - 1)]
 

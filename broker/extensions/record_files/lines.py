@@ -40,7 +40,7 @@ from millstream.broker.extensions.record_files.json_documents import (
 )
 from millstream.broker.extensions.record_files.line_checks import Chunk, InvalidLine, LineChecks, Lines
 from millstream.broker.platform.real_time import monotonic_s
-from millstream.broker.text import marked_encoding
+from millstream.broker.text.printing import marked_encoding
 
 CHUNK_BYTES = 256 * 1024
 # How long a pipe gets to fill a chunk. This is the default linger.ms of Kafka's producers.

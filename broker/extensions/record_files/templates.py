@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
-from millstream.broker.number_types import NumberType
-from millstream.broker.text import plain_text
+from millstream.broker.text.number_types import NumberType
+from millstream.broker.text.printing import plain_text
 from millstream.protocol.records import Header, RecordColumns
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from millstream.broker.client.new_records import NewRecords
 from millstream.broker.extensions.record_files.csv_rows import CSV_COLUMNS
 from millstream.broker.extensions.record_files.line_checks import InvalidLine, Lines
 from millstream.broker.extensions.record_files.parsing import Encoders, Reporter
-from millstream.broker.text import unescaped
+from millstream.broker.text.printing import unescaped
 
 if TYPE_CHECKING:
     from millstream.broker.extensions.schemas.values.doubts import DoubtReport

@@ -31,14 +31,14 @@ from millstream.broker.handler_support.access import is_allowed, require
 from millstream.broker.handlers.api_versions import with_apis
 from millstream.broker.handlers.create_partitions import ALTER_TOPIC
 from millstream.broker.handlers.delete_topics import DELETE_TOPIC
-from millstream.broker.hosts import host_and_port, is_loopback
 from millstream.broker.metadata import SCHEMAS
 from millstream.broker.network import Api
 from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse, is_expected_host, is_same_site
 from millstream.broker.network.http_server import HttpServer, cannot_listen
+from millstream.broker.network.request import RequestContext
 from millstream.broker.platform.memory import MemoryShares
-from millstream.broker.request import RequestContext
 from millstream.broker.security import CLUSTER_ACTION, READ_TOPIC, WRITE_TOPIC, Permission
+from millstream.broker.text.hosts import host_and_port, is_loopback
 from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.internal import SchemaRegistryRequest, SchemaRegistryResponse

@@ -31,7 +31,7 @@ from millstream.broker.extensions.schemas.records import AVRO, StoredSchema
 from millstream.broker.extensions.schemas.state import RegistryState
 from millstream.broker.extensions.schemas.subjects import qualified
 from millstream.broker.extensions.schemas.values.schemas import WRITTEN_WITH, is_installed
-from millstream.broker.installation import how_to_install_extra
+from millstream.broker.platform.installation import how_to_install_extra
 
 JSON, PROTOBUF = "JSON", "PROTOBUF"
 # Schemas up to this length stay parsed, because producers ask for the same ones at each start.

@@ -36,7 +36,7 @@ from millstream.broker.extensions.setup.record_files import (
 )
 from millstream.broker.extensions.setup.subjects import Subjects
 from millstream.broker.extensions.setup.topics import TopicState, wait_for_topics
-from millstream.broker.text import count_text
+from millstream.broker.text.printing import count_text
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN
 
 _DIGEST_BITS = 32

@@ -14,7 +14,7 @@ from millstream.broker.extensions.setup.description import AS_WRITTEN, Setup, Se
 from millstream.broker.extensions.setup.yaml_tree import Node
 from millstream.broker.operations.acl_mistakes import host_mistake, name_mistake, principal_mistake
 from millstream.broker.security import Acl, AclEffect
-from millstream.broker.text import with_full_stop
+from millstream.broker.text.printing import with_full_stop
 
 # The subjects of a file that are compared with the names of its topics, and how similar a misspelled name is.
 COMPARED_SUBJECTS_MAX, SIMILARITY_MIN = 100, 0.88

@@ -26,7 +26,7 @@ from millstream.broker.extensions.setup.record_files import check_lines, read_re
 from millstream.broker.extensions.setup.subjects import Subjects
 from millstream.broker.extensions.setup.topics import check_collisions
 from millstream.broker.metadata import MetadataImage, topic_name_problem
-from millstream.broker.text import count_text
+from millstream.broker.text.printing import count_text
 from millstream.protocol import KafkaError
 
 logger = logging.getLogger(__name__)

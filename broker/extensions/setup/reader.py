@@ -10,7 +10,6 @@ from dataclasses import replace
 from graphlib import CycleError, TopologicalSorter
 from itertools import product
 
-from millstream.broker.amounts import plain_duration
 from millstream.broker.client.acls import CONSUMER_OPERATIONS, PRODUCER_OPERATIONS, acls_for
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
 from millstream.broker.client.registry import LEVELS
@@ -51,7 +50,8 @@ from millstream.broker.security import (
     word_of,
 )
 from millstream.broker.security.client_config import portable_settings
-from millstream.broker.text_files import read_text_file
+from millstream.broker.text.amounts import plain_duration
+from millstream.broker.text.files import read_text_file
 
 PARTITIONS_MAX = 2**31 - 1
 REPLICAS_MAX = 2**15 - 1

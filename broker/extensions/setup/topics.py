@@ -17,8 +17,8 @@ from millstream.broker.extensions.setup.description import Group, Setting, Setup
 from millstream.broker.extensions.setup.plan import Change, Plan, refused_at
 from millstream.broker.operations.settings import SettingsChange, plan_settings
 from millstream.broker.operations.topics import BROKER_DEFAULT, Growth, NewTopic, NewTopics, plan_growth
-from millstream.broker.text import count_text
-from millstream.broker.topic_names import SCHEMAS
+from millstream.broker.text.printing import count_text
+from millstream.broker.text.topic_names import SCHEMAS
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ConfigSource, ConfigType, ResourceType
 from millstream.protocol.messages.configs import DescribeConfigsResourceResult

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from millstream.broker.extensions.setup.description import AS_WRITTEN, Place, SetupError, suggestion
-from millstream.broker.text_files import TextFileError, read_text_file
+from millstream.broker.text.files import TextFileError, read_text_file
 
 CHARACTERS_MAX = 1024 * 1024
 DEPTH_MAX = 16

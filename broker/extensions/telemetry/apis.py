@@ -16,7 +16,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handlers.api_versions import with_apis
 from millstream.broker.metadata import MetadataDelta, MetadataImage
 from millstream.broker.network import Api
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import ErrorCode, KafkaError

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from millstream.broker.extensions.telemetry.subscriptions import Subscription, Wanted, wanted_of
-from millstream.broker.request import Session
+from millstream.broker.network.request import Session
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.telemetry import PushTelemetryRequest
 from millstream.protocol.records import Compression

@@ -18,13 +18,13 @@ from math import inf
 from urllib.error import HTTPError
 from urllib.parse import unquote_to_bytes, urlsplit
 
-from millstream.broker.blocking_http import FAILURES, HttpClient, cause_of
 from millstream.broker.event_loop.background import Drainer
 from millstream.broker.event_loop.task_failures import QUIET_S, RECURS_AFTER_S
 from millstream.broker.extensions.telemetry.otlp import rejection_in
 from millstream.broker.health.background import service_finding
 from millstream.broker.health.findings import Finding
 from millstream.broker.network.limited_warnings import LimitedWarnings
+from millstream.broker.platform.blocking_http import FAILURES, HttpClient, cause_of
 from millstream.broker.platform.clock import Clock
 from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 from millstream.broker.platform.outside_threads import OutsideThreads

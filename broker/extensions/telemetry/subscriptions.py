@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 from millstream.broker.config.client_metrics import SUBSCRIPTION_DEFINITIONS, match_patterns
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log import uuid_text
-from millstream.broker.patterns import EVENT_LOOP_S_MAX, MatchingTime
-from millstream.broker.request import Session
+from millstream.broker.network.request import Session
+from millstream.broker.text.patterns import EVENT_LOOP_S_MAX, MatchingTime
 from millstream.checksum import crc32c
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import KafkaError

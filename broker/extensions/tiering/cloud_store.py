@@ -31,7 +31,7 @@ from millstream.broker.extensions.tiering.object_store import (
     ObjectStoreError,
     rejoined,
 )
-from millstream.broker.installation import how_to_install_extra
+from millstream.broker.platform.installation import how_to_install_extra
 
 logger = logging.getLogger(__name__)
 

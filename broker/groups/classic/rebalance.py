@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import logging
 
+from millstream.broker.client.group_history import member_text
 from millstream.broker.coordination import TimerKey
-from millstream.broker.group_history import member_text
 from millstream.broker.groups.classic.group import ClassicGroup, GroupState, expect_heartbeat, heartbeat_timer
 from millstream.broker.groups.records import GroupDecision, GroupRecord
 from millstream.protocol.errors import ErrorCode

@@ -27,7 +27,7 @@ from millstream.broker.groups.group import Group
 from millstream.broker.groups.records import GroupDecision
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.groups.shard import GroupShard
-from millstream.broker.request import CoordinatorResponse, Deferred, RequestContext
+from millstream.broker.network.request import CoordinatorResponse, Deferred, RequestContext
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.groups import (
     HeartbeatRequest,

@@ -10,9 +10,9 @@ from enum import StrEnum
 from hashlib import blake2b
 from typing import Any, ClassVar, Generic, Self, TypeAlias, TypeVar
 
+from millstream.broker.client.group_history import GroupHistory, member_text
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.coordination import TimerKey
-from millstream.broker.group_history import GroupHistory, member_text
 from millstream.broker.groups.common.member import LEAVE_FOR_NOW_EPOCH, AssignedMember, Membership, MemberState
 from millstream.broker.groups.common.records import Part, PartRecord, message_classes
 from millstream.broker.groups.records import GroupDecision, GroupLogRecord, Offsets

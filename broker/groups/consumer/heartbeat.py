@@ -33,8 +33,8 @@ from millstream.broker.groups.consumer.member import ClassicSettings, Member, Su
 from millstream.broker.groups.records import GroupDecision
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.groups.shard import GroupShard
-from millstream.broker.patterns import name_matcher
-from millstream.broker.request import CoordinatorResponse, Deferred, RequestContext
+from millstream.broker.network.request import CoordinatorResponse, Deferred, RequestContext
+from millstream.broker.text.patterns import name_matcher
 from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.consumer_groups import (

@@ -20,7 +20,7 @@ from millstream.broker.groups.share.assignment import assign_all, compute_assign
 from millstream.broker.groups.share.group import ShareGroup
 from millstream.broker.groups.share.member import Member, Subscription
 from millstream.broker.groups.share.share_states import GroupShareStates, find_share_group
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.broker.share_coordinator import ShareStateClient
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.consumer_groups import Assignment, TopicPartitions

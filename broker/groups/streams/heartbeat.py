@@ -39,7 +39,7 @@ from millstream.broker.groups.streams.member import (
     TaskOffsets,
 )
 from millstream.broker.groups.streams.topology import TASKS_MAX, Problem, StatusCode, check_topology
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.streams_group_records import (
     StreamsGroupMemberMetadataValue,

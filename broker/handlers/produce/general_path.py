@@ -20,8 +20,8 @@ from millstream.broker.handler_support.mutation_quota import Mutations
 from millstream.broker.handlers.produce.pending import PendingProduce
 from millstream.broker.handlers.produce.record_formats import is_transactional
 from millstream.broker.handlers.produce.responses import add_leader_hints, fill_in
+from millstream.broker.network.request import CloseConnection, Deferred, RequestContext
 from millstream.broker.partition import Partition
-from millstream.broker.request import CloseConnection, Deferred, RequestContext
 from millstream.broker.security import CREATE_TOPIC, DESCRIBE_TOPIC, WRITE_TRANSACTIONAL_ID, Resource
 from millstream.broker.transactions import PartitionKey, Unverified, has_several_producers
 from millstream.protocol.api_keys import ApiKey

@@ -22,7 +22,7 @@ from millstream.broker.log.segments.batch_files import VERIFY_CHUNK_BYTES
 from millstream.broker.log.segments.log_segments import TruncationPoint
 from millstream.broker.log.segments.segment import LOG_SUFFIX, segment_stem
 from millstream.broker.platform.volume_budget import Work
-from millstream.broker.text import size_text
+from millstream.broker.text.printing import size_text
 from millstream.wal import StorageError
 
 OPEN_FILES_MAX = 4

@@ -22,10 +22,10 @@ from typing import Any
 
 from rich.console import Console
 
-from millstream.broker.amounts import plain_duration
 from millstream.broker.client.client import Client, parse_addresses
 from millstream.broker.client.errors import ClientError
-from millstream.broker.text import plain_text
+from millstream.broker.text.amounts import plain_duration
+from millstream.broker.text.printing import plain_text
 from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.console import Progress, result_table, workers_table
 from millstream.broker.tools.bench.options import LIBRDKAFKA_ONLY, BenchOptions, parse_acks, parse_duration

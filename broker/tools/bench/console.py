@@ -8,7 +8,7 @@ from rich.table import Table
 from rich.text import Text
 
 from millstream import __version__
-from millstream.broker.text import count_text
+from millstream.broker.text.printing import count_text
 from millstream.broker.tools.bench.load import Second
 from millstream.broker.tools.bench.options import BenchOptions
 from millstream.broker.tools.bench.results import MEBIBYTE, BenchResult

@@ -10,7 +10,7 @@ import time
 from collections import deque
 from typing import Any
 
-from millstream.broker.installation import how_to_install
+from millstream.broker.platform.installation import how_to_install
 from millstream.broker.tools.bench.batch_series import prepared_records
 from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.pauses import Pauses

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, field
 
-from millstream.broker.amounts import duration_ms
+from millstream.broker.text.amounts import duration_ms
 from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.payload import (
     IDENTITY_BYTES,

@@ -12,7 +12,7 @@ from typing import Any
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Address
 from millstream.broker.client.producer import new_producer_id
-from millstream.broker.hosts import host_and_port
+from millstream.broker.text.hosts import host_and_port
 from millstream.broker.tools.bench.cluster import BenchError, by_leader, security_of_librdkafka
 from millstream.broker.tools.bench.options import BenchOptions
 from millstream.broker.tools.bench.spec import ConnectionPlan, StreamPlan, WorkerSpec

@@ -11,7 +11,7 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.config_errors import ConfigError, ConfigErrors
+from millstream.broker.text.config_errors import ConfigError, ConfigErrors
 from millstream.broker.tools.cli.output import accept_any_text, os_error_text, say
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError
 

@@ -12,7 +12,7 @@ import sys
 import time
 from collections.abc import Sequence
 
-from millstream.broker.hosts import comparable_host, host_and_port, host_text, parse_host, resolver_name
+from millstream.broker.text.hosts import comparable_host, host_and_port, host_text, parse_host, resolver_name
 from millstream.broker.tools.cli.variables_for_tests import health_address_of_test
 
 # The admin port that is used in docs/operations/monitoring.md, and in the Docker image.

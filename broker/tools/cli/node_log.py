@@ -6,7 +6,7 @@ import logging
 import sys
 
 from millstream.broker.platform.standard_streams import queue_standard_streams
-from millstream.broker.text import plain_text
+from millstream.broker.text.printing import plain_text
 
 # The event loop warns of writes between the end of a TLS connection and its call of `connection_lost`. Any client can
 # cause them by leaving during a response, and `is_closing` does not always tell.

@@ -16,10 +16,10 @@ from typing import Annotated, Any, get_type_hints
 
 import typer
 
-from millstream.broker.amounts import plain_duration, relative_time_ms
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.errors import ClientError, InvalidArgument, NoBroker, TimedOut, UnknownTopic, Unreachable
-from millstream.broker.times import check_milliseconds, iso_milliseconds
+from millstream.broker.text.amounts import plain_duration, relative_time_ms
+from millstream.broker.text.times import check_milliseconds, iso_milliseconds
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.output import say
 from millstream.protocol import KafkaError, TopicPartition

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from millstream.broker.text import plain_text, with_full_stop
+from millstream.broker.text.printing import plain_text, with_full_stop
 from millstream.broker.tools.terminal import literal_console
 from millstream.protocol import KafkaError
 

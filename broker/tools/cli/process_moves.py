@@ -26,7 +26,7 @@ from millstream.broker.operations.moves import Unregistration, cancel_moves, ful
 from millstream.broker.operations.placement import Assignments, Move, Placement
 from millstream.broker.platform.data_directory import DiskSpace, disk_space
 from millstream.broker.security.tls import client_context
-from millstream.broker.text import size_text
+from millstream.broker.text.printing import size_text
 from millstream.broker.tools.cli.app import exit_code_of
 from millstream.broker.tools.cli.node_log import log_to_stderr
 from millstream.broker.tools.cli.output import counted

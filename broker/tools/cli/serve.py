@@ -18,12 +18,12 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING, NoReturn
 
-from millstream.broker.amounts import plain_duration
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import BrokerConfig, load_config
 from millstream.broker.config.definition import LONG_MAX
 from millstream.broker.config.node_settings import BETWEEN_PROCESSES, PROCESSES_DIRECTORY, SETUP_FILE
-from millstream.broker.hosts import host_and_port, is_loopback
+from millstream.broker.text.amounts import plain_duration
+from millstream.broker.text.hosts import host_and_port, is_loopback
 from millstream.broker.tools.cli.node_log import log_to_stderr
 from millstream.broker.tools.cli.output import say, show
 from millstream.broker.tools.processes import Started
@@ -176,7 +176,7 @@ def describe_parsers() -> str:
         return "compiled"
     if os.environ.get(NO_EXTENSIONS):
         return f"not compiled, because {NO_EXTENSIONS} is set"
-    from millstream.broker.installation import this_installation
+    from millstream.broker.platform.installation import this_installation
 
     advice = this_installation().how_to_compile()
     return f"not compiled, so batches take longer: install a C compiler and Python's headers, then {advice}"

@@ -30,8 +30,8 @@ from millstream.broker.config.node_settings import (
     PROCESSES_MAX,
     SETUP_KEYS,
 )
-from millstream.broker.hosts import host_and_port
 from millstream.broker.platform.cores import usable_cores
+from millstream.broker.text.hosts import host_and_port
 from millstream.protocol.config_numbers import ConfigSource
 
 NODE_ID_MAX = 2**31 - 1

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from millstream.broker.platform.real_time import monotonic_s
-from millstream.broker.text import count_text
+from millstream.broker.text.printing import count_text
 from millstream.broker.tools.testing.arguments import (
     Headers,
     Records,

@@ -11,10 +11,10 @@ from millstream.broker.client.groups import GroupDescription, describe_group, li
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
 from millstream.broker.client.share_groups import describe_queue, share_offsets
 from millstream.broker.health.groups import REBALANCING, start_text
+from millstream.broker.text.topic_names import name_some
 from millstream.broker.tools.cli.groups.lag_causes import explain
 from millstream.broker.tools.cli.options import did_you_mean
 from millstream.broker.tools.testing.topic_records import missing_topic
-from millstream.broker.topic_names import name_some
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
 

@@ -9,7 +9,7 @@ from millstream.broker.client.auto_creation import AUTO_CREATE, is_missing, stay
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.offsets import end_offsets, first_offsets
-from millstream.broker.text import count_text
+from millstream.broker.text.printing import count_text
 from millstream.broker.tools.testing.stored_record import StoredRecord
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 

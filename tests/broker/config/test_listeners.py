@@ -8,7 +8,7 @@ import pytest
 
 from millstream.broker.config import BrokerConfig, ConfigError, Listener, local_host
 from millstream.broker.config.listeners import reachable_host
-from millstream.broker.hosts import host_and_port
+from millstream.broker.text.hosts import host_and_port
 
 
 def config(listeners: str, advertised: str | None = None, **more: str) -> BrokerConfig:

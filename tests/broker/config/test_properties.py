@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from millstream.broker.config import ConfigError
-from millstream.broker.properties import parse_properties
+from millstream.broker.text.properties import parse_properties
 
 
 @pytest.mark.parametrize(

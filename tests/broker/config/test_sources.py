@@ -9,7 +9,7 @@ import pytest
 
 from millstream.broker.config import BROKER_DEFINITIONS, ConfigError, load_config
 from millstream.broker.config.startup_sources import key_of_variable, variable_of_key
-from millstream.broker.text_files import FILE_BYTES_MAX
+from millstream.broker.text.files import FILE_BYTES_MAX
 from millstream.broker.tools.cli.app import exit_code_of
 
 SASL = ["sasl.enabled.mechanisms=SCRAM-SHA-256"]

@@ -7,8 +7,8 @@ import codecs
 import pytest
 
 from millstream.broker.config import load_config
-from millstream.broker.exact_json import parse_json
-from millstream.broker.text_files import TextFileError, decode_text
+from millstream.broker.text.exact_json import parse_json
+from millstream.broker.text.files import TextFileError, decode_text
 
 SETTINGS = "broker.rack=Zürich\r\nnum.partitions=3\r\n"
 

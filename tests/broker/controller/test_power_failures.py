@@ -16,7 +16,7 @@ from millstream.broker.controller.broker_registry import (
 )
 from millstream.broker.controller.lost_replicas import decide_after_power_failure
 from millstream.broker.metadata import NO_LEADER, PartitionChangeRecord, ReplicaReport, ReplicaState
-from millstream.broker.stored_marks import FILES_LOST
+from millstream.broker.platform.stored_marks import FILES_LOST
 
 KEY = (TOPIC_ID, 0)
 DIRECTORY = b"d" * 16

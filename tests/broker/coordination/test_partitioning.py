@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from millstream.broker.coordination import partition_for
-from millstream.broker.text import java_string_hash
+from millstream.broker.text.printing import java_string_hash
 
 
 @pytest.mark.parametrize(

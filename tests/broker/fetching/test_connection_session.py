@@ -11,7 +11,7 @@ from support.fetching import Client, scene
 
 from millstream.broker.fetching import sessions
 from millstream.broker.fetching.session import TARGET_BYTES
-from millstream.broker.request import CloseConnection
+from millstream.broker.network.request import CloseConnection
 from millstream.protocol import ProtocolError, decode, encode
 from millstream.protocol.messages.fetch import FetchRequest
 

@@ -10,7 +10,7 @@ from millstream.broker.event_loop.slices import finish
 from millstream.broker.fetching import Collector, FetchLimits, FetchSession, replica_selector
 from millstream.broker.fetching.replica_selection import RACK_AWARE_SELECTOR
 from millstream.broker.metadata import BrokerRegistration
-from millstream.broker.request import Session
+from millstream.broker.network.request import Session
 
 KEY = ("orders", 0)
 CONFIG = SimpleNamespace(replica_selector_class=RACK_AWARE_SELECTOR, broker_rack="north")

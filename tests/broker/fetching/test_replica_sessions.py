@@ -19,8 +19,8 @@ from millstream.broker.fetching import Follower, ReplicaSessions
 from millstream.broker.fetching.replica_waits import WAITING_MAX
 from millstream.broker.log import LogManager
 from millstream.broker.metadata import PartitionImage
+from millstream.broker.network.request import Deferred
 from millstream.broker.partition import Partition
-from millstream.broker.request import Deferred
 from millstream.protocol import replica_window
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic

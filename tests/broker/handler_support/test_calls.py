@@ -12,8 +12,8 @@ from support.network.served import Served, serve
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.handler_support.calls import Handle, LazyHandler
 from millstream.broker.network import Api
+from millstream.broker.network.request import RequestContext, Session
 from millstream.broker.platform.clock import SystemClock
-from millstream.broker.request import RequestContext, Session
 from millstream.protocol import decode, encode
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.messages.groups import (

@@ -13,8 +13,8 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.all_topics import ANSWERS_MAX, PARTITIONS_MIN
 from millstream.broker.handlers.metadata import _answer, handle
 from millstream.broker.network import Api
+from millstream.broker.network.request import EncodedResponse, RequestContext, Session
 from millstream.broker.platform.clock import SystemClock
-from millstream.broker.request import EncodedResponse, RequestContext, Session
 from millstream.broker.security import (
     DEFAULT,
     Acl,

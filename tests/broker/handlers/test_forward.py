@@ -10,8 +10,8 @@ from millstream.broker.cluster import Forwarder
 from millstream.broker.handler_support.access import require
 from millstream.broker.handlers import forward
 from millstream.broker.network import Api
+from millstream.broker.network.request import RequestContext, Session, internal_session
 from millstream.broker.platform.clock import SystemClock
-from millstream.broker.request import RequestContext, Session, internal_session
 from millstream.broker.security import ALTER_CLUSTER, AuditLog, Authorizer
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError

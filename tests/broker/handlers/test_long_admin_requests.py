@@ -19,7 +19,7 @@ from millstream.broker.handlers import (
     incremental_alter_configs,
     metadata,
 )
-from millstream.broker.request import RequestContext, Session
+from millstream.broker.network.request import RequestContext, Session
 from millstream.protocol import Request
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.configs import (

@@ -12,7 +12,7 @@ from support.scripted.wire import Client
 
 from millstream.broker.handlers.metadata import _answer
 from millstream.broker.metadata import NO_LEADER, PartitionChangeRecord
-from millstream.broker.request import RequestContext, Session
+from millstream.broker.network.request import RequestContext, Session
 from millstream.protocol import ApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.metadata import (

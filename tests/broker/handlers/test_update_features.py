@@ -19,7 +19,7 @@ from millstream.broker.metadata import (
     SUPPORTED,
     TRANSACTION_VERSION,
 )
-from millstream.broker.request import RequestContext, Session
+from millstream.broker.network.request import RequestContext, Session
 from millstream.protocol import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.api_versions import ApiVersionsRequest

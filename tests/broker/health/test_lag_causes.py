@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from millstream.broker.group_history import Event, Recent, Unchanged
+from millstream.broker.client.group_history import Event, Recent, Unchanged
 from millstream.broker.health.groups import (
     GroupFacts,
     HeldBack,

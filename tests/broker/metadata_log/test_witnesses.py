@@ -6,7 +6,7 @@ import pytest
 
 from millstream.broker.metadata_log import LeadershipWatch
 from millstream.broker.metadata_log.witnesses import ABANDONED_S, Witnesses
-from millstream.broker.request import Session
+from millstream.broker.network.request import Session
 
 NODE, OTHER = 2, 3
 

@@ -11,11 +11,11 @@ import pytest
 from support.network.manual_responses import ManualResponses, serve_manual_responses
 from support.network.served import LIMITS, Client, serve, until
 
-from millstream.broker.client_quirks import ClientSoftware
 from millstream.broker.network import Api, ClientQuotas
 from millstream.broker.network.backlog import FIXED_SOCKET_BYTES, WAIT_MS_MAX, Backlog
+from millstream.broker.network.client_quirks import ClientSoftware
+from millstream.broker.network.request import Deferred, Session, internal_session
 from millstream.broker.network.request_budget import READ_BYTES_MAX
-from millstream.broker.request import Deferred, Session, internal_session
 from millstream.broker.security import DEFAULT, AuditLog, Authorizer, QuotaEntity, QuotaKey, Quotas
 from millstream.protocol import ApiKey, decode, encode
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, OffsetCommitResponse

@@ -9,7 +9,7 @@ import pytest
 from support.network.manual_responses import ManualResponses, serve_manual_responses
 from support.network.served import until
 
-from millstream.broker.request import CloseConnection
+from millstream.broker.network.request import CloseConnection
 from millstream.protocol.messages.groups import HeartbeatResponse
 from millstream.protocol.messages.produce import ProduceResponse
 

@@ -11,7 +11,7 @@ from support.network.served import LIMITS, Served, serve, until
 from millstream.broker.network import Api, ConnectionPool, PeerConnection, PeerUnreachable
 from millstream.broker.network.connection_pool import CONNECTIONS_MAX
 from millstream.broker.network.peer_versions import identity_field
-from millstream.broker.request import Deferred
+from millstream.broker.network.request import Deferred
 from millstream.protocol import ApiKey
 from millstream.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
 from millstream.protocol.messages.produce import ProduceRequest, ProduceResponse

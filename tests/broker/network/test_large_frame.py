@@ -13,7 +13,7 @@ from support.network.served import NewLoop, Served, serve
 
 from millstream.broker.network import Api
 from millstream.broker.network.frame_reader import LARGE_FRAME_BYTES_MIN
-from millstream.broker.request import RequestContext
+from millstream.broker.network.request import RequestContext
 from millstream.protocol import encode
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.messages.produce import (

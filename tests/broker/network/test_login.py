@@ -17,8 +17,8 @@ from support.network.served import LIMITS, Client, Served, serve, until
 from millstream.broker.handlers import sasl_authenticate, sasl_handshake
 from millstream.broker.network import Api, LoginRules, PeerConnector, peer
 from millstream.broker.network.peer_versions import identity_field
+from millstream.broker.network.request import RequestContext
 from millstream.broker.platform.clock import SystemClock
-from millstream.broker.request import RequestContext
 from millstream.broker.security import (
     ITERATIONS_MIN,
     SALT_BYTES,

@@ -11,7 +11,7 @@ from support.network.served import Client, Served, serve, until
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.network import Api
-from millstream.broker.request import CoordinatorResponse, Deferred, RequestContext
+from millstream.broker.network.request import CoordinatorResponse, Deferred, RequestContext
 from millstream.broker.security import DEFAULT, QuotaEntity, QuotaKey
 from millstream.protocol import decode, encode
 from millstream.protocol.api_keys import ApiKey

@@ -17,7 +17,7 @@ from millstream import __version__
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.network import PeerConnection, PeerRefused, PeerTooOld, PeerUnreachable
 from millstream.broker.network.peer_versions import identity_field
-from millstream.broker.releases import PREVIOUS_RELEASE
+from millstream.broker.network.releases import PREVIOUS_RELEASE
 from millstream.broker.security.client import ClientSecurity
 from millstream.protocol import ErrorCode, encode
 from millstream.protocol.api_keys import ApiKey, PrivateApiKey

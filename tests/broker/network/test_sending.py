@@ -25,6 +25,7 @@ from millstream.broker.log import LogConfig, LogManager, PartitionLog
 from millstream.broker.log.cleaning.retention import apply_retention
 from millstream.broker.network import Api, Dispatcher, Listener, ListenerLimits, TlsRules, sending
 from millstream.broker.network.connection import UNREAD_BYTES_MAX, Connection
+from millstream.broker.network.request import Deferred, RequestContext
 from millstream.broker.network.sending import (
     BUFFERED_BYTES_MAX,
     DIRECT_BYTES_MAX,
@@ -33,7 +34,6 @@ from millstream.broker.network.sending import (
     send,
 )
 from millstream.broker.platform.clock import SystemClock
-from millstream.broker.request import Deferred, RequestContext
 from millstream.protocol import encode
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.messages.fetch import (

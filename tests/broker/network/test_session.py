@@ -8,7 +8,7 @@ from support.network.served import Client, Served, serve
 
 from millstream.broker.handlers import APIS
 from millstream.broker.network import Api, Connection
-from millstream.broker.request import RequestContext, Session
+from millstream.broker.network.request import RequestContext, Session
 from millstream.protocol import encode
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.messages.api_versions import ApiVersionsRequest

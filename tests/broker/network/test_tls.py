@@ -17,8 +17,8 @@ from support.garbage import only_new_objects
 from support.network.served import LIMITS, Client, NewLoop, Served, serve, until
 
 from millstream.broker.network import Api, Connection, TlsRules
+from millstream.broker.network.request import RequestContext
 from millstream.broker.network.tls import _Handshake
-from millstream.broker.request import RequestContext
 from millstream.broker.security.der import subject_of
 from millstream.broker.security.tls import WEAK_CERTIFICATES, following_context
 from millstream.protocol.api_keys import ApiKey

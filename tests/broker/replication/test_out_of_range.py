@@ -24,9 +24,9 @@ from millstream.broker.fetching import Follower, ReplicaSessions
 from millstream.broker.health.background import task_findings
 from millstream.broker.log import LogManager
 from millstream.broker.metadata import PartitionImage
+from millstream.broker.network.request import Deferred
 from millstream.broker.partition import Partition
 from millstream.broker.replication import FetchBounds, Fetcher, FetcherLimits, FetchSessionHandler, FollowerServices
-from millstream.broker.request import Deferred
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchRequest, FetchResponse
 

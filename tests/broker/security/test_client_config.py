@@ -8,7 +8,6 @@ import pytest
 from support.network.certificates import Identity, write_key_store
 
 from millstream.broker.config import ConfigError
-from millstream.broker.properties import escape_value
 from millstream.broker.security.client_config import (
     client_security,
     client_settings,
@@ -16,6 +15,7 @@ from millstream.broker.security.client_config import (
     portable_settings,
     read_client_config,
 )
+from millstream.broker.text.properties import escape_value
 
 LOGIN = 'sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="b";'
 

@@ -7,7 +7,7 @@ from support.share_groups.states import GROUP, PARTITION
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.log import Damage
 from millstream.broker.log.segments.segment_check import report_damage
-from millstream.broker.request import internal_session
+from millstream.broker.network.request import internal_session
 from millstream.broker.share_partitions.fetch import DAMAGE_WAIT_MS, FetchCall
 from millstream.broker.share_partitions.record_locks import REJECT, Acknowledgement
 from millstream.broker.share_partitions.sessions import ShareSession

@@ -2,9 +2,9 @@
 
 import pytest
 
-from millstream.broker.client_quirks import ClientSoftware
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.group_configs import group_config
+from millstream.broker.network.client_quirks import ClientSoftware
 from millstream.broker.share_partitions.member_limits import MemberLimits, fetch_wait_ms
 
 BROKER = BrokerConfig.from_properties({"node.id": "1"})

@@ -4,7 +4,7 @@ from support.share_groups.leader import RECORDS, LeaderWorld
 from support.share_groups.states import GROUP, PARTITION
 
 from millstream.broker.event_loop.slices import Slices
-from millstream.broker.request import internal_session
+from millstream.broker.network.request import internal_session
 from millstream.broker.share_partitions.fetch import FetchCall
 from millstream.broker.share_partitions.sessions import ShareSession
 from millstream.broker.share_partitions.share_partition import FetchLimits

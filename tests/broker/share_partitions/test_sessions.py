@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.request import Session
+from millstream.broker.network.request import Session
 from millstream.broker.share_partitions import sessions as share_sessions
 from millstream.broker.share_partitions.sessions import PARTITIONS_FREE, ShareSession, ShareSessions
 from millstream.protocol.errors import ErrorCode, KafkaError

@@ -9,7 +9,7 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.health.findings import Kind, Severity
-from millstream.broker.topic_names import TRANSACTION_STATE
+from millstream.broker.text.topic_names import TRANSACTION_STATE
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from millstream.protocol.messages.internal import CheckLogRequest

@@ -17,7 +17,7 @@ from millstream.broker.groups import GroupCoordinator
 from millstream.broker.groups.classic.group import ClassicGroup
 from millstream.broker.groups.shard import GroupShard
 from millstream.broker.metadata import CONSUMER_OFFSETS, PartitionImage, TopicImage
-from millstream.broker.request import Deferred, RequestContext, Session
+from millstream.broker.network.request import Deferred, RequestContext, Session
 from millstream.protocol import encode
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.committed_offsets import (

@@ -5,7 +5,7 @@ import threading
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
-from millstream.broker.hosts import host_text
+from millstream.broker.text.hosts import host_text
 
 
 def answer(content=b"{}", status="200 OK", header="Server: test"):

@@ -11,7 +11,7 @@ from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.fetching import FetchSession, FetchWait, WaitingFetches
 from millstream.broker.network import Api
-from millstream.broker.request import CloseConnection, Deferred, RequestContext
+from millstream.broker.network.request import CloseConnection, Deferred, RequestContext
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.messages.api_versions import ApiVersionsResponse
 from millstream.protocol.messages.fetch import FetchResponse

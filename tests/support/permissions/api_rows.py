@@ -4,7 +4,7 @@ They are Apache Kafka's, so do not copy them from a handler. Millstream's own re
 nodes need CLUSTER_ACTION, and those of operators need DESCRIBE or ALTER on the cluster.
 """
 
-from millstream.broker.group_history import HISTORY_TAG
+from millstream.broker.client.group_history import HISTORY_TAG
 from millstream.broker.health.findings import ALL, HEALTH_TAG, NODE
 from millstream.broker.security import Operation
 from millstream.protocol import ErrorCode

@@ -25,10 +25,10 @@ from millstream.broker.handler_support import Services
 from millstream.broker.log import LogConfig, LogManager
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta
 from millstream.broker.network import ClientQuotas
+from millstream.broker.network.request import Deferred, RequestContext, Session
 from millstream.broker.node.housekeeping import Housekeeping
 from millstream.broker.partition import LargeBatches, LogDirectorySync, Partition, PartitionTable, TruncationQueue
 from millstream.broker.platform.clock import ExpiryClock, SystemClock, read_uptime_ms
-from millstream.broker.request import Deferred, RequestContext, Session
 from millstream.wal import Journal, StorageError
 from support.processes.metadata_node import LISTENER, NODE_ID, MetadataNode
 

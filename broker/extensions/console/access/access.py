@@ -28,7 +28,7 @@ from millstream.broker.security import (
     SCRAM_MECHANISMS,
     QuotaKey,
 )
-from millstream.broker.text import count_text
+from millstream.broker.text.printing import count_text
 from millstream.protocol.messages.quotas import (
     DescribeClientQuotasRequest,
 )

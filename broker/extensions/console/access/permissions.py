@@ -31,7 +31,7 @@ from millstream.broker.security import (
     Resource,
     word_of,
 )
-from millstream.broker.text import with_full_stop
+from millstream.broker.text.printing import with_full_stop
 from millstream.protocol.messages.acls import MATCH, AclDescription, DescribeAclsResource
 
 READ_OR_WRITE = (Operation.READ, Operation.WRITE, Operation.ALL)

@@ -13,7 +13,7 @@ from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.network import PeerConnection
 from millstream.broker.operations.placement import Move
-from millstream.broker.text import duration_text
+from millstream.broker.text.printing import duration_text
 from millstream.protocol import TopicPartition
 
 # The speed is the average over this many readings. A browser makes one every few seconds.

@@ -51,7 +51,7 @@ from millstream.broker.operations import moves as operations
 from millstream.broker.operations.move_throttles import owners_of, remove_throttles
 from millstream.broker.operations.placement import Move, Placement, moves_to
 from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER
-from millstream.broker.text import count_text
+from millstream.broker.text.printing import count_text
 
 # How many moves one plan has. The rest needs another plan, when these are complete.
 MOVES_MAX = 500

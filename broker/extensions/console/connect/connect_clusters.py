@@ -20,7 +20,7 @@ from millstream.broker.extensions.console.connect.connector_secrets import Decla
 from millstream.broker.extensions.console.connect.connector_settings import Settings, read_settings
 from millstream.broker.metadata import name_some
 from millstream.broker.network.http import HttpError
-from millstream.broker.text import count_text
+from millstream.broker.text.printing import count_text
 
 TIMEOUT_S = 3.0
 # The timeout of requests that change a connector. It is longer, because Connect answers a restart only after the tasks

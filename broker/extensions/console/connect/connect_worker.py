@@ -11,9 +11,9 @@ from http import HTTPStatus
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
-from millstream.broker.blocking_http import system_tls
-from millstream.broker.hosts import basic_authorization, split_login
 from millstream.broker.network.http_client import exchange
+from millstream.broker.platform.blocking_http import system_tls
+from millstream.broker.text.hosts import basic_authorization, split_login
 
 RESPONSE_BYTES_MAX = 16 * 1024 * 1024
 REQUESTS_MAX = 4

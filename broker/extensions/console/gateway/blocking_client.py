@@ -12,8 +12,8 @@ from millstream.broker.client.connection import Address, Connection
 from millstream.broker.client.errors import ClientError, TimedOut, Unreachable
 from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.handlers import APIS
-from millstream.broker.hosts import host_and_port
 from millstream.broker.network import PeerConnection, PeerUnreachable
+from millstream.broker.text.hosts import host_and_port
 from millstream.protocol import Request, Response
 
 # How much longer than a request's timeout the worker thread waits. Normally the event loop ends the request at the

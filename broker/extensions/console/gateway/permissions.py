@@ -21,7 +21,7 @@ from millstream.broker.handler_support.config_resources import settings_permissi
 from millstream.broker.handler_support.hidden_parts import remove_hidden
 from millstream.broker.handlers import create_partitions, delete_topics
 from millstream.broker.network.http import HttpError
-from millstream.broker.request import RequestContext, Session
+from millstream.broker.network.request import RequestContext, Session
 from millstream.broker.security import (
     CLUSTER_NAME,
     Operation,

@@ -12,7 +12,7 @@ from http import HTTPStatus
 
 from millstream.broker.handler_support import Services
 from millstream.broker.network.http import HttpError
-from millstream.broker.request import Session
+from millstream.broker.network.request import Session
 from millstream.protocol import Request, Response
 from millstream.protocol.messages.fetch import FetchRequest, FetchResponse
 from millstream.protocol.messages.produce import ProduceRequest

@@ -15,8 +15,8 @@ from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.health.findings import Finding
-from millstream.broker.hosts import host_and_port
 from millstream.broker.metadata import NO_LEADER, BrokerRegistration
+from millstream.broker.text.hosts import host_and_port
 
 # With more topics than this, the overview does not measure write rates, because that would slow it down. It shows no
 # rates itself, and only measures them so that the list of topics has rates when it is first opened.

@@ -31,7 +31,7 @@ from millstream.broker.health.findings import Finding, worst_first
 from millstream.broker.metadata import SCHEMAS
 from millstream.broker.network import PeerConnection, PeerVersions
 from millstream.broker.network.http import HttpError
-from millstream.broker.request import RequestContext, Session
+from millstream.broker.network.request import RequestContext, Session
 from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER, READ_TOPIC, Permission
 from millstream.protocol import Request, Response
 from millstream.protocol.api_keys import ApiKey

@@ -7,13 +7,13 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 
+from millstream.broker.client.group_history import Event, Recent
 from millstream.broker.client.record_ages import waiting_records
 from millstream.broker.extensions.console.gateway.nodes import ask_nodes
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.groups.group_members import GroupMembers
 from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.extensions.console.transactions import transaction_list
-from millstream.broker.group_history import Event, Recent
 from millstream.broker.handler_support.end_offsets import list_offsets
 from millstream.broker.health.groups import (
     Cause,

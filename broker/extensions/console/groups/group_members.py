@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from millstream.broker.client.group_history import HISTORY_TAG, Recent, history_in
 from millstream.broker.client.group_members import (
     NEWER_PROTOCOLS,
     Member,
@@ -13,7 +14,6 @@ from millstream.broker.client.group_members import (
     members_of,
     subscribed_topics,
 )
-from millstream.broker.group_history import HISTORY_TAG, Recent, history_in
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.protocol import TopicPartition

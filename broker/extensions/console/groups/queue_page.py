@@ -50,7 +50,7 @@ from millstream.broker.network.http import HttpError
 from millstream.broker.operations.dead_letters import DeadLetter, DeadLetterQueue, Outcome, redriving
 from millstream.broker.operations.queues import plan_pause
 from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC, READ_TOPIC
-from millstream.broker.text import count_text
+from millstream.broker.text.printing import count_text
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
 from millstream.protocol.messages.share_groups import DescribeShareGroupOffsetsResponse

@@ -26,7 +26,7 @@ from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
 from millstream.broker.extensions.schemas.values.exact_key import ExactKey
 from millstream.broker.extensions.schemas.values.expressions import Expression
 from millstream.broker.extensions.schemas.values.framing import SIDES, Side, framed
-from millstream.broker.number_types import NumberType
+from millstream.broker.text.number_types import NumberType
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import Record
 

@@ -10,7 +10,7 @@ import msgspec
 
 from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
 from millstream.broker.extensions.schemas.values.framing import Side, data_of, framed
-from millstream.broker.number_types import NumberType
+from millstream.broker.text.number_types import NumberType
 from millstream.protocol.records import Record
 
 # JSON that is nested deeper than this is not indented further. Otherwise the spaces would grow quadratically, and fill

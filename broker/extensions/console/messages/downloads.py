@@ -43,7 +43,7 @@ from millstream.broker.extensions.schemas.values.framing import Side, framed, sc
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import READ_TOPIC
-from millstream.broker.text import plain_text
+from millstream.broker.text.printing import plain_text
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import Header, RecordColumns

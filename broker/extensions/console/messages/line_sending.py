@@ -15,7 +15,6 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.client.producer import FIRST_SEND_BYTES, RecordsRefused
-from millstream.broker.exact_json import read_exactly
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.message_section import partitioner_field
 from millstream.broker.extensions.console.operations import run_operation
@@ -38,7 +37,8 @@ from millstream.broker.operations.imports import Import, Origin, Wish
 from millstream.broker.operations.old_records import TooOld
 from millstream.broker.operations.partitioners import Partitioner, UnknownPartition
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
-from millstream.broker.text import count_text, marked_encoding
+from millstream.broker.text.exact_json import read_exactly
+from millstream.broker.text.printing import count_text, marked_encoding
 from millstream.protocol.errors import KafkaError
 
 # How many requests may send lines at once. Each one occupies a thread until the brokers have answered.

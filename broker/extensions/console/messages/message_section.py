@@ -30,9 +30,9 @@ from millstream.broker.extensions.console.rendering.layout import (
     text_field,
 )
 from millstream.broker.extensions.console.rendering.times import time_element, time_field, time_text
-from millstream.broker.number_types import NumberType
 from millstream.broker.operations.partitioners import Partitioner
-from millstream.broker.text import count_text
+from millstream.broker.text.number_types import NumberType
+from millstream.broker.text.printing import count_text
 
 COLUMNS = ("Time", "Partition:offset", "Key")
 COUNTS = (10, 25, 50, 100, 200)

@@ -37,9 +37,9 @@ from millstream.broker.extensions.schemas.values.exact_key import ExactKey
 from millstream.broker.extensions.schemas.values.framing import schema_names
 from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.metadata import TopicImage
-from millstream.broker.number_types import NumberType
 from millstream.broker.operations.time_range import TimeRange
 from millstream.broker.partition import IsolationLevel
+from millstream.broker.text.number_types import NumberType
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import Record
 

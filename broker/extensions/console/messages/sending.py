@@ -25,7 +25,6 @@ from urllib.parse import quote
 from uuid import UUID
 
 from millstream.broker.client.new_records import NewRecord
-from millstream.broker.exact_json import read_exactly
 from millstream.broker.extensions.console.gateway.visitor import REGISTRY_TIMEOUT_S, Visitor
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_content, read_side
 from millstream.broker.extensions.console.messages.line_sending import AUTO, Warn, lines_form, send_one
@@ -56,6 +55,7 @@ from millstream.broker.extensions.schemas.values.schemas import AskRegistry, Val
 from millstream.broker.metadata import SCHEMAS, TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
+from millstream.broker.text.exact_json import read_exactly
 from millstream.protocol.records import Header, Record
 
 TEXT, HEX, SUBJECT, ID, GUID = "text", "hex", "schema:", "id:", "guid:"

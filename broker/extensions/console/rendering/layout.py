@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from http import HTTPStatus
 
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
-from millstream.broker.text import count_text, duration_text, size_text
+from millstream.broker.text.printing import count_text, duration_text, size_text
 
 NAVIGATION = (
     ("Overview", ""),

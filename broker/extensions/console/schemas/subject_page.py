@@ -32,7 +32,7 @@ from millstream.broker.extensions.schemas.values.schemas import AskRegistry
 from millstream.broker.metadata import name_some
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import WRITE_TOPIC
-from millstream.broker.text import count_text
+from millstream.broker.text.printing import count_text
 
 LEVELS = ("BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE")
 # The most pairs of lines that the diff of two versions compares. If it would need more, everything between the first

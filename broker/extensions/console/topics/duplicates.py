@@ -37,7 +37,7 @@ from millstream.broker.operations.copying import Outcomes, create_copy
 from millstream.broker.operations.imports import Import, Wish
 from millstream.broker.partition import IsolationLevel
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
-from millstream.broker.text import count_text
+from millstream.broker.text.printing import count_text
 from millstream.protocol import KafkaError
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, Compression, Record, read_batch_header

@@ -8,7 +8,6 @@ from functools import partial
 from http import HTTPStatus
 from typing import TypeVar
 
-from millstream.broker.amounts import plain_duration
 from millstream.broker.client.configs import Alterations
 from millstream.broker.extensions.console.cluster.cluster_views import SettingView
 from millstream.broker.extensions.console.confirmation import Form, Unchanged, confirm
@@ -18,6 +17,7 @@ from millstream.broker.extensions.console.rendering.html import Html, element
 from millstream.broker.extensions.console.rendering.layout import action, fingerprint, labelled, table, text_field
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.settings import plan_settings, settings_change
+from millstream.broker.text.amounts import plain_duration
 from millstream.protocol.config_numbers import ResourceType
 
 DEFAULT_BUTTON = "Use the default"

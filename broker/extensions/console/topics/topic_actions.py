@@ -7,7 +7,6 @@ from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
 
-from millstream.broker.amounts import plain_duration
 from millstream.broker.extensions.console.confirmation import (
     Effect,
     Form,
@@ -26,6 +25,7 @@ from millstream.broker.network.http import HttpError
 from millstream.broker.operations.settings import warn_of_settings
 from millstream.broker.operations.topics import BROKER_DEFAULT, Deletion, NewTopic, deletion, plan_deletion, plan_growth
 from millstream.broker.security import CREATE_TOPIC
+from millstream.broker.text.amounts import plain_duration
 from millstream.protocol.config_numbers import ResourceType
 
 TIMEOUT_MS = 15_000

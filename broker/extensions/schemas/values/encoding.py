@@ -10,12 +10,12 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from millstream.broker.exact_json import compact_object, json_problem, parse_json, read_number, write_exactly
 from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
 from millstream.broker.extensions.schemas.values.doubts import Doubt, DoubtReport
 from millstream.broker.extensions.schemas.values.framing import name_bytes
 from millstream.broker.extensions.schemas.values.schemas import WRITTEN_WITH, ValueSchema, require_packages
-from millstream.broker.text import without_middle
+from millstream.broker.text.exact_json import compact_object, json_problem, parse_json, read_number, write_exactly
+from millstream.broker.text.printing import without_middle
 from millstream.protocol.records.varint import read_varint
 
 # How many other versions of its subject an encoder looks for.

@@ -20,7 +20,7 @@ from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
 from millstream.broker.extensions.schemas.values.encoding import Encoder
 from millstream.broker.extensions.schemas.values.framing import SchemaUse, framed
 from millstream.broker.extensions.schemas.values.schemas import ValueSchema
-from millstream.broker.number_types import NumberType
+from millstream.broker.text.number_types import NumberType
 from millstream.protocol.records import Record
 
 # The most schemas for which `problems` says why the key does not fit.

@@ -6,7 +6,7 @@ wait for a slow one.
 
 from __future__ import annotations
 
-from millstream.broker.patterns import WORKER_S_MAX, MatchingTime, compile_pattern, too_slow
+from millstream.broker.text.patterns import WORKER_S_MAX, MatchingTime, compile_pattern, too_slow
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 

@@ -11,7 +11,7 @@ from uuid import UUID
 
 from millstream.broker.extensions.schemas.subjects import DEFAULT_CONTEXT, prefix_of, qualified
 from millstream.broker.extensions.schemas.values.framing import SchemaName, SchemaUse
-from millstream.broker.installation import how_to_install_extra
+from millstream.broker.platform.installation import how_to_install_extra
 
 # Limit of the direct and indirect references of a schema.
 REFERENCES_MAX = 100

@@ -11,7 +11,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.operations.access import AccessChange, LikelyMistake, plan_access
 from millstream.broker.operations.administrators import LastAdministrator
-from millstream.broker.text import with_full_stop
+from millstream.broker.text.printing import with_full_stop
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.plans import ask_at_terminal
 

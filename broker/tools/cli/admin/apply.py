@@ -13,7 +13,7 @@ from millstream.broker.extensions.setup.access import check_administrators
 from millstream.broker.extensions.setup.pruning import find_extras, prune
 from millstream.broker.extensions.setup.topics import accepting_loss
 from millstream.broker.operations.settings import warn_of_settings
-from millstream.broker.text import with_full_stop
+from millstream.broker.text.printing import with_full_stop
 from millstream.broker.tools.cli.options import Json, SchemaRegistry
 from millstream.broker.tools.cli.output import counted, say, show, show_json, warn
 from millstream.broker.tools.cli.records.registry_client import registry_of_test

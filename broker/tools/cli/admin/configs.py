@@ -13,7 +13,7 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import SOURCES, TYPES, Alterations, describe_configs, is_set
 from millstream.broker.client.errors import check
-from millstream.broker.hosts import host_and_port, parse_host
+from millstream.broker.text.hosts import host_and_port, parse_host
 from millstream.broker.tools.cli.kafka_tools import configs_output
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool
 from millstream.broker.tools.cli.options import Json, Yes, parse_lists, parse_settings

@@ -18,7 +18,7 @@ from millstream.broker.client.registry import LEVELS, RegistryClient, RegistryRe
 from millstream.broker.client.schema_checks import Conflict, find_conflict, level_of
 from millstream.broker.client.schema_files import SCHEMA_TYPES, SchemaRequest, schema_request
 from millstream.broker.extensions.schemas.subjects import GLOBAL_CONTEXT, split
-from millstream.broker.text_files import read_text_file
+from millstream.broker.text.files import read_text_file
 from millstream.broker.tools.cli.options import (
     DEFAULT_BOOTSTRAP,
     SCHEMA_REGISTRY_VARIABLE,

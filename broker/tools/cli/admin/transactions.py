@@ -22,13 +22,13 @@ from millstream.broker.operations.transactions import (
     blocking_transactions,
     plan_abort,
 )
+from millstream.broker.text.topic_names import TRANSACTION_STATE, name_partitions
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_if_incomplete
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import Json, Yes
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, partition_names, say, show_json, show_result, show_rows, warn
 from millstream.broker.tools.cli.plans import ask_at_terminal
-from millstream.broker.topic_names import TRANSACTION_STATE, name_partitions
 from millstream.protocol import TopicPartition
 
 app = typer.Typer(

@@ -16,7 +16,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, describe_users
 from millstream.broker.operations.access import AccessChange
 from millstream.broker.security import ITERATIONS_MAX, ITERATIONS_MIN
-from millstream.broker.text_files import TextFileError, decode_text
+from millstream.broker.text.files import TextFileError, decode_text
 from millstream.broker.tools.cli.admin.access_changes import AsWritten, Lockout, change_access
 from millstream.broker.tools.cli.kafka_tools import configs_output
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool

@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.config_errors import ConfigError
+from millstream.broker.text.config_errors import ConfigError
 from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
 from millstream.broker.tools.cli.settings_for_tests import CONTROL_DIRECTORY, settings_for_tests
 

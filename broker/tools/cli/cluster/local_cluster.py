@@ -33,10 +33,10 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.config.listeners import Listener
 from millstream.broker.config.node_settings import SETUP_FILE
-from millstream.broker.hosts import PORT_MAX
 from millstream.broker.platform.data_directory import write_private
 from millstream.broker.platform.program_files import has_program_changed
-from millstream.broker.properties import escape_value, read_properties_file
+from millstream.broker.text.hosts import PORT_MAX
+from millstream.broker.text.properties import escape_value, read_properties_file
 from millstream.broker.tools.cli.cluster.local_listeners import address_of, bootstrap_listener, with_reserved_port
 from millstream.broker.tools.cli.cluster.local_ports import HttpPorts, ReservedPorts, chosen_http_ports
 from millstream.broker.tools.cli.cluster.setup_needs import SetupNeeds, setup_needs

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.config.listeners import Listener, name_of, with_port
-from millstream.broker.hosts import host_and_port, is_loopback
+from millstream.broker.text.hosts import host_and_port, is_loopback
 
 
 def bootstrap_listener(config: BrokerConfig, *, node_count: int, protocol: str, port: int) -> Listener:

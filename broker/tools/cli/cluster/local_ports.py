@@ -17,8 +17,8 @@ from contextlib import ExitStack, suppress
 
 from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.config import BrokerConfig, ConfigError, local_host
-from millstream.broker.hosts import PORT_MAX, host_and_port
 from millstream.broker.platform.ports import Reservation, reserve_if_free, reserve_port
+from millstream.broker.text.hosts import PORT_MAX, host_and_port
 
 REGISTRY_PORT, CONSOLE_PORT, CONTROL_PORT = "schema.registry.port", "admin.port", "test.control.port"
 CONSOLE_FIRST_PORT = 9644

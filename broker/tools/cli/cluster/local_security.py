@@ -20,7 +20,7 @@ from pathlib import Path
 
 from millstream.broker.cluster import write_first_users
 from millstream.broker.platform.data_directory import write_private
-from millstream.broker.properties import escape_value
+from millstream.broker.text.properties import escape_value
 from millstream.broker.tools.cli.cluster.setup_needs import SetupNeeds, random_password
 from millstream.broker.tools.cli.settings_for_tests import USERS_DIRECTORY, user_file_name
 from millstream.wal import OsFilesystem

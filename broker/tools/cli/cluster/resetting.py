@@ -16,7 +16,7 @@ from millstream.broker.client.node_control import call_node
 from millstream.broker.extensions.faults.rules import RESET_FILE, ResetOptions
 from millstream.broker.platform.data_directory import write_private
 from millstream.broker.platform.real_time import monotonic_s
-from millstream.broker.topic_names import name_some
+from millstream.broker.text.topic_names import name_some
 
 # For how long a reset begins again after a problem that may pass, and the pause before it does.
 ATTEMPTS_S_MAX = 60.0

@@ -16,7 +16,7 @@ from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.metadata import UnknownMetadata, name_partitions, name_some
 from millstream.broker.metadata_log import WrongDirectory
 from millstream.broker.platform.data_directory import DirectoryInUse
-from millstream.broker.text import size_text
+from millstream.broker.text.printing import size_text
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import counted, progress_bar, say, show_json, show_result, show_rows
 

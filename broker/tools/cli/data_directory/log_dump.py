@@ -181,7 +181,7 @@ def _metadata_record(record: object) -> Item:
 
 def _is_password(record: ConfigRecord) -> bool:
     from millstream.broker.config.dynamic_broker_config import broker_definition
-    from millstream.broker.config_errors import ConfigError
+    from millstream.broker.text.config_errors import ConfigError
     from millstream.protocol.config_numbers import ResourceType
 
     if record.resource_type != ResourceType.BROKER:

@@ -22,6 +22,7 @@ from millstream.broker.client.share_groups import Queue, ShareOffset, describe_q
 from millstream.broker.health.groups import start_text
 from millstream.broker.operations.dead_letters import has_redrive_progress
 from millstream.broker.operations.groups import plan_deletion
+from millstream.broker.text.topic_names import CONSUMER_OFFSETS
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_if_incomplete
 from millstream.broker.tools.cli.groups.lag_causes import Explanation, explain
 from millstream.broker.tools.cli.groups.pausing import pause, resume, sentences
@@ -43,7 +44,6 @@ from millstream.broker.tools.cli.output import (
     show_rows,
 )
 from millstream.broker.tools.cli.plans import ask_at_terminal
-from millstream.broker.topic_names import CONSUMER_OFFSETS
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.groups import CONSUMER_PROTOCOL, SHARE_PROTOCOL, STREAMS_PROTOCOL
 

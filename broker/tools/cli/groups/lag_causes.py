@@ -10,12 +10,12 @@ from itertools import islice
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.group_history import Recent
 from millstream.broker.client.groups import GroupDescription, existing_partitions, missing_topics
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
 from millstream.broker.client.record_ages import waiting_records
 from millstream.broker.client.share_groups import share_offsets
 from millstream.broker.client.transactions import describe_transaction, list_transactions, open_transactions
-from millstream.broker.group_history import Recent
 from millstream.broker.health.groups import (
     NAMED_MAX,
     Cause,

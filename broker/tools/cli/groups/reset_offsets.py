@@ -15,7 +15,8 @@ from millstream.broker.extensions.record_files.spreadsheets import harmless
 from millstream.broker.operations.dead_letters import has_redrive_progress
 from millstream.broker.operations.groups import NoOffsets, Reset, plan_reset, reset_obstacle
 from millstream.broker.operations.rewinding import rewind_positions
-from millstream.broker.text import plain_text
+from millstream.broker.text.printing import plain_text
+from millstream.broker.text.topic_names import is_internal, name_partitions, name_some
 from millstream.broker.tools.cli.groups.offset_files import GroupOffsets, line_of, offsets_of, read_group_offsets
 from millstream.broker.tools.cli.groups.reset_targets import Destination, target_options
 from millstream.broker.tools.cli.groups.selection import AllGroups, chosen_groups, require_choice
@@ -23,7 +24,6 @@ from millstream.broker.tools.cli.kafka_tools import groups_output
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, named_partitions, parse_partitions, with_options
 from millstream.broker.tools.cli.output import counted, partition_names, say, show, show_json, show_rows, warn
-from millstream.broker.topic_names import is_internal, name_partitions, name_some
 
 COLUMNS = {"topic": "TOPIC", "partition": "PARTITION", "before": "BEFORE", "after": "AFTER"}
 DRY_RUN = "This was a dry run. To change the offsets, add --execute."

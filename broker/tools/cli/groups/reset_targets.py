@@ -8,8 +8,8 @@ from typing import Annotated
 
 import typer
 
-from millstream.broker.amounts import duration_ms, iso_duration_ms
 from millstream.broker.operations.groups import Rule, Target
+from millstream.broker.text.amounts import duration_ms, iso_duration_ms
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import parse_time_ms
 

@@ -9,9 +9,9 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import list_groups
+from millstream.broker.text.topic_names import CONSUMER_OFFSETS
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_if_incomplete
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
-from millstream.broker.topic_names import CONSUMER_OFFSETS
 
 AllGroups = Annotated[bool, typer.Option("--all-groups", help="All consumer groups.")]
 

@@ -37,8 +37,8 @@ from millstream.broker.config.listener_security import LISTENER_PREFIX
 from millstream.broker.config.listeners import name_of, on_every_interface
 from millstream.broker.config.startup_sources import GivenSettings, may_protect, without_harmless_typos
 from millstream.broker.config.zookeeper import ZOOKEEPER_CONNECT
-from millstream.broker.hosts import host_and_port, is_loopback, is_unspecified, parse_host
 from millstream.broker.security import SCRAM_MECHANISMS
+from millstream.broker.text.hosts import host_and_port, is_loopback, is_unspecified, parse_host
 from millstream.broker.tools.cli.health import DEFAULT_PORT, PORT_FILE
 from millstream.broker.tools.cli.image.properties import own_settings_in, read_image_settings
 from millstream.broker.tools.cli.image.volumes import Volumes

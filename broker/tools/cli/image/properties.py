@@ -10,9 +10,9 @@ import os
 from collections.abc import Mapping, Sequence
 
 from millstream.broker.config.startup_sources import GivenSettings, read_settings
-from millstream.broker.config_errors import ConfigError
-from millstream.broker.properties import parse_properties, read_properties_file
-from millstream.broker.text_files import TextFileError, read_latin_1_file
+from millstream.broker.text.config_errors import ConfigError
+from millstream.broker.text.files import TextFileError, read_latin_1_file
+from millstream.broker.text.properties import parse_properties, read_properties_file
 
 _HEADER = "# Millstream reads this file only if a command names it, and skips the lines that you leave unchanged."
 # docker/image/install-links writes this text.

@@ -8,7 +8,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs, list_configured
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, describe_quotas
 from millstream.broker.client.users import describe_users
-from millstream.broker.text import java_double_text
+from millstream.broker.text.printing import java_double_text
 from millstream.broker.tools.cli.kafka_tools.invocation import KafkaTool
 from millstream.broker.tools.cli.other_tools.kafka_cli_rewrites import take_option
 from millstream.broker.tools.cli.output import show, warn

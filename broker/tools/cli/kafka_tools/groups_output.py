@@ -13,7 +13,7 @@ from operator import itemgetter
 from millstream.broker.client.client import Client
 from millstream.broker.client.groups import GroupDescription, describe_group, group_lag
 from millstream.broker.client.offsets import committed_in_full
-from millstream.broker.hosts import host_and_port
+from millstream.broker.text.hosts import host_and_port
 from millstream.broker.tools.cli.groups.selection import is_consumer_group
 from millstream.broker.tools.cli.kafka_tools.invocation import KafkaTool
 from millstream.broker.tools.cli.output import format_cell, raise_all, say, show

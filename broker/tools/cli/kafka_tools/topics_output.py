@@ -10,7 +10,7 @@ from typing import Any
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, UnknownTopic
 from millstream.broker.client.topics import describe_partitions
-from millstream.broker.text import java_string_hash
+from millstream.broker.text.printing import java_string_hash
 from millstream.broker.tools.cli.kafka_tools.invocation import KafkaTool
 from millstream.broker.tools.cli.other_tools.kafka_cli_rewrites import take_option
 from millstream.broker.tools.cli.output import format_cell, show

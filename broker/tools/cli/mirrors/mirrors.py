@@ -9,6 +9,7 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import ChangeTopics, DeleteMirror, Outcome, describe_mirror, send_command
+from millstream.broker.text.topic_names import name_partitions
 from millstream.broker.tools.cli.mirrors.create import alter, create, say_deletions
 from millstream.broker.tools.cli.mirrors.options import DryRun, Name, Topics, end_with_differences
 from millstream.broker.tools.cli.mirrors.promote import compare_with_source, copy_late, failover, promote, sync
@@ -17,7 +18,6 @@ from millstream.broker.tools.cli.mirrors.unsent import accept_loss, skip
 from millstream.broker.tools.cli.mirrors.verify import verify
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say
-from millstream.broker.topic_names import name_partitions
 
 app = typer.Typer(
     cls=KafkaGroup,
@@ -49,7 +49,7 @@ def resume(
     ] = False,
 ) -> None:
     """Continue to copy after `pause`, or after a restore."""
-    from millstream.broker.patterns import name_matcher
+    from millstream.broker.text.patterns import name_matcher
 
     outcome = _change(client, ChangeTopics(name, "resume", topics, accept_loss=accept_loss), "Resumed")
     matches = name_matcher(topics)

@@ -110,7 +110,7 @@ def status(client: Client, name: Name, topics: Topics = ".*", as_json: Json = Fa
     LAG is how many offsets the source is ahead. BEHIND is the time since the copy had everything that the source had.
     LOST counts records that the source deleted before they were copied.
     """
-    from millstream.broker.patterns import name_matcher
+    from millstream.broker.text.patterns import name_matcher
 
     found = describe_mirror(client, name)
     matches, has_topics = name_matcher(topics), bool(found.topics)

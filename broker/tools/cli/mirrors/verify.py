@@ -68,7 +68,7 @@ def verify(
       millstream mirrors verify main --sample 10 --command-config client.properties
     """
     from millstream.broker.extensions.mirrors.settings import parse_settings
-    from millstream.broker.patterns import name_matcher
+    from millstream.broker.text.patterns import name_matcher
 
     with connected(bootstrap_server, command_config=cluster_config) as own:
         [status] = describe_mirrors(own, name)

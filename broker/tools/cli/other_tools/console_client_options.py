@@ -10,7 +10,7 @@ from itertools import pairwise
 
 import typer
 
-from millstream.broker.number_types import TYPE_OF_LETTER
+from millstream.broker.text.number_types import TYPE_OF_LETTER
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import SCHEMA_REGISTRY_VARIABLE
 from millstream.broker.tools.cli.other_tools.kcat_options import CONNECTION_SETTINGS, spelled_out, with_file_options

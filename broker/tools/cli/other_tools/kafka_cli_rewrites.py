@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 
 import typer
 
-from millstream.broker.properties import read_properties_file
+from millstream.broker.text.properties import read_properties_file
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.output import say_no_effect
 from millstream.broker.tools.cli.partitions.reassignment_files import read_partitions, read_topics

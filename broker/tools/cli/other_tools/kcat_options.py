@@ -6,8 +6,8 @@ import os
 import re
 from collections.abc import Iterator, Sequence
 
-from millstream.broker.config_errors import ConfigError
-from millstream.broker.text_files import TextFileError, read_latin_1_file
+from millstream.broker.text.config_errors import ConfigError
+from millstream.broker.text.files import TextFileError, read_latin_1_file
 
 MODES = frozenset({"-C", "-P", "-L", "-Q", "-G"})
 BROKER_SETTINGS = ("bootstrap.servers", "metadata.broker.list")

@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping, Sequence
 from itertools import takewhile
 
-from millstream.broker.config_errors import ConfigError
+from millstream.broker.text.config_errors import ConfigError
 from millstream.broker.tools.cli.kafka_tools.invocation import KafkaTool
 from millstream.broker.tools.cli.other_tools.console_client_options import REGISTRY_NEEDED, names_registry
 from millstream.broker.tools.cli.other_tools.kcat_options import CONNECTION_SETTINGS, spelled_out

@@ -10,7 +10,7 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.text import size_text
+from millstream.broker.text.printing import size_text
 from millstream.broker.tools.cli.options import Json, Yes, confirm, named_partitions
 from millstream.broker.tools.cli.output import counted, say, show_json, show_rows
 from millstream.protocol import TopicPartition

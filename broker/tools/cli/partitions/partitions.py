@@ -20,7 +20,8 @@ from millstream.broker.operations.moves import (
     plan_moves,
 )
 from millstream.broker.operations.placement import Move, Placement
-from millstream.broker.text import size_text
+from millstream.broker.text.printing import size_text
+from millstream.broker.text.topic_names import name_partitions
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import (
     Json,
@@ -46,7 +47,6 @@ from millstream.broker.tools.cli.partitions import checks as partition_checks
 from millstream.broker.tools.cli.partitions import reassignments
 from millstream.broker.tools.cli.partitions.moves import end_throttle, new_throttle, wait_for_moves
 from millstream.broker.tools.cli.plans import ask_at_terminal, say_effect
-from millstream.broker.topic_names import name_partitions
 
 app = typer.Typer(
     cls=KafkaGroup,

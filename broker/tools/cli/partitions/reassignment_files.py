@@ -18,8 +18,8 @@ from typing import Any
 
 import typer
 
-from millstream.broker.exact_json import parse_json
-from millstream.broker.text_files import TextFileError, read_text_file
+from millstream.broker.text.exact_json import parse_json
+from millstream.broker.text.files import TextFileError, read_text_file
 
 VERSION = 1
 # The entry in a partition's "log_dirs" that lets the broker choose the data directory.

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 import typer
 
-from millstream.broker.properties import read_properties_file
+from millstream.broker.text.properties import read_properties_file
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import START_WAIT_SETTINGS
 from millstream.broker.tools.cli.other_tools.kafka_cli_rewrites import take_option

@@ -10,9 +10,9 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.number_types import NumberType
 from millstream.broker.operations.time_range import TimeRange
-from millstream.broker.text import unescaped
+from millstream.broker.text.number_types import NumberType
+from millstream.broker.text.printing import unescaped
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import ConsoleProperties, Json, SchemaRegistry, parse_pairs, parse_time_ms
 from millstream.broker.tools.cli.output import say_no_effect

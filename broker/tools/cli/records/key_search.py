@@ -15,7 +15,7 @@ from millstream.broker.extensions.schemas.values.exact_key import ExactKey
 from millstream.broker.extensions.schemas.values.framing import SchemaUse
 from millstream.broker.extensions.schemas.values.registry_lookups import asking, result_of
 from millstream.broker.extensions.schemas.values.schemas import ValueSchema, find_used
-from millstream.broker.number_types import NumberType
+from millstream.broker.text.number_types import NumberType
 from millstream.broker.tools.cli.output import say
 from millstream.broker.tools.cli.records.registry_client import registry_of
 from millstream.broker.tools.cli.records.schema_values import SCHEMAS_MAX

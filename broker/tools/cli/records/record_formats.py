@@ -20,7 +20,7 @@ from millstream.broker.extensions.record_files.templates import (
     printer_of,
     summaries,
 )
-from millstream.broker.number_types import NumberType
+from millstream.broker.text.number_types import NumberType
 from millstream.broker.tools.cli.output import say_no_effect, visible_json
 from millstream.broker.tools.cli.records.console_properties import Properties
 

@@ -12,8 +12,8 @@ from millstream.broker.client.consumer import Batches, Progress, consume, fetch_
 from millstream.broker.client.errors import ClientError, UnknownTopic, Unreachable
 from millstream.broker.client.group_consumer import GroupConsumer, Receiver
 from millstream.broker.client.offsets import end_offsets, ends_before, first_offsets, within_range
-from millstream.broker.patterns import name_matcher
 from millstream.broker.platform.real_time import monotonic_s
+from millstream.broker.text.patterns import name_matcher
 from millstream.broker.tools.cli.output import say, say_no_effect
 from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.broker.tools.cli.records.consume_positions import (

@@ -14,7 +14,7 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import UnknownTopic
-from millstream.broker.patterns import name_matcher
+from millstream.broker.text.patterns import name_matcher
 from millstream.protocol import TopicPartition
 
 Matching = Annotated[

@@ -16,6 +16,7 @@ from millstream.broker.client.offsets import end_offsets, first_offsets, list_of
 from millstream.broker.client.reassignments import reassignments
 from millstream.broker.operations.plan import Plan
 from millstream.broker.operations.topics import Growth, NewTopic, deletion, growth, plan_deletion, plan_growth, state_in
+from millstream.broker.text.topic_names import name_some
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool
 from millstream.broker.tools.cli.kafka_tools.topics_output import Moves, show_creation, show_topics
 from millstream.broker.tools.cli.options import (
@@ -41,7 +42,6 @@ from millstream.broker.tools.cli.topics.patterns import (
     partition_range,
 )
 from millstream.broker.tools.cli.topics.record_deletion import empty
-from millstream.broker.topic_names import name_some
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.messages.configs import DescribeConfigsResourceResult

@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from millstream.broker.client_quirks import ClientSoftware
 from millstream.broker.extensions.faults.consumer_starts import ConsumerStarts
 from millstream.broker.handlers import APIS
+from millstream.broker.network.client_quirks import ClientSoftware
+from millstream.broker.network.request import RequestContext, Session
 from millstream.broker.platform.real_time import monotonic_s
-from millstream.broker.request import RequestContext, Session
 from millstream.protocol import ApiKey
 from millstream.protocol.messages import REQUESTS
 

@@ -29,7 +29,7 @@ from millstream.broker.extensions.admin.mirror_metrics import mirror_families, r
 from millstream.broker.extensions.admin.node_metrics import health_families
 from millstream.broker.metadata import METADATA_VERSION, SentOffsets, SentOffsetsRecord, SentProgress
 from millstream.broker.metadata_log import append_as_only_voter
-from millstream.broker.releases import BASE_LEVEL
+from millstream.broker.network.releases import BASE_LEVEL
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse

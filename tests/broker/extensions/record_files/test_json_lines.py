@@ -8,7 +8,13 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from support.record_lines import block_of
 
-from millstream.broker.exact_json import (
+from millstream.broker.extensions.record_files.json_export import json_lines, plain_field
+from millstream.broker.extensions.record_files.json_import import JsonParser
+from millstream.broker.extensions.record_files.json_usual import usual_records
+from millstream.broker.extensions.record_files.line_checks import InvalidLine
+from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS, Reporter
+from millstream.broker.extensions.record_files.templates import Block, no_schema
+from millstream.broker.text.exact_json import (
     compact_object,
     parse_json,
     read_exactly,
@@ -16,12 +22,6 @@ from millstream.broker.exact_json import (
     rewrite_exactly,
     write_exactly,
 )
-from millstream.broker.extensions.record_files.json_export import json_lines, plain_field
-from millstream.broker.extensions.record_files.json_import import JsonParser
-from millstream.broker.extensions.record_files.json_usual import usual_records
-from millstream.broker.extensions.record_files.line_checks import InvalidLine
-from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS, Reporter
-from millstream.broker.extensions.record_files.templates import Block, no_schema
 from millstream.protocol.records import Record, RecordColumns
 
 TEXTS = st.text('a:"\\%é\n\x7f\u2028😀', max_size=4)

@@ -2,7 +2,7 @@
 
 from millstream.broker.config.client_metrics import match_patterns
 from millstream.broker.extensions.telemetry.subscriptions import Subscription, wanted_of
-from millstream.broker.request import Session
+from millstream.broker.network.request import Session
 
 
 def test_client_is_left_out_when_a_pattern_takes_too_long(caplog):

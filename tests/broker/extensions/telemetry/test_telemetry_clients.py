@@ -7,11 +7,11 @@ from itertools import count
 
 import pytest
 
-from millstream.broker.client_quirks import ClientSoftware
 from millstream.broker.extensions.telemetry.clients import CLIENTS_MAX, TelemetryClients
 from millstream.broker.extensions.telemetry.subscriptions import subscriptions_of
 from millstream.broker.metadata import MetadataImage
-from millstream.broker.request import Session
+from millstream.broker.network.client_quirks import ClientSoftware
+from millstream.broker.network.request import Session
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.telemetry import PushTelemetryRequest

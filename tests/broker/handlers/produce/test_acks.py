@@ -10,7 +10,7 @@ from support.processes.data_node import data_node
 from support.processes.raw_client import produce_request
 
 from millstream.broker.handlers import produce
-from millstream.broker.request import CloseConnection
+from millstream.broker.network.request import CloseConnection
 from millstream.protocol import ErrorCode
 
 

@@ -12,7 +12,7 @@ from support.waiting import wait_until
 
 from millstream.broker.client.client import Bootstrap, Client
 from millstream.broker.config import BrokerConfig
-from millstream.broker.properties import parse_properties
+from millstream.broker.text.properties import parse_properties
 from millstream.broker.tools.cli.app import run
 
 WAIT_S = 60

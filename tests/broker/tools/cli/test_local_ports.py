@@ -10,7 +10,7 @@ from support.processes.ports import free_run_of_ports
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import ConfigError
-from millstream.broker.properties import read_properties_file
+from millstream.broker.text.properties import read_properties_file
 from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
 from millstream.broker.tools.cli.cluster.local_ports import usual_registry_ports
 

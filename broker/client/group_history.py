@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from millstream.broker.text import plain_text
+from millstream.broker.text.printing import plain_text
 
 HISTORY_TAG = 10_000
 # How many rebalances a group remembers, and as many timeouts.

@@ -3,11 +3,11 @@
 import os
 from pathlib import Path
 
-from millstream.broker import stored_marks
 from millstream.broker.metadata import NODE_SETTINGS, OBJECT_OWNER, ConfigRecord, power_failure_mark
 from millstream.broker.metadata.object_owners import recovered_end_record, recovered_record
 from millstream.broker.metadata.rebuilt import rebuilt_record
 from millstream.broker.metadata.remote_logs import writer_of
+from millstream.broker.platform import stored_marks
 from millstream.broker.platform.data_directory import DirectoryLock, was_claimed_without_lineage
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN
 
@@ -20,6 +20,7 @@ RELEASED = {
     "REBUILT_RESOURCE": "rebuilt",
     "REBUILT_KEY": "cluster.id",
     "APART_SUFFIX": "+",
+    "MIN_ISR_BY_REPLICAS": "min.insync.replicas.by.replicas",
     "AUTOMATIC": "+",
     "FILES_LOST": bytes.fromhex("ffffffffffffffffffffffffffffffff"),
     "MAY_BE_OLD": bytes.fromhex("fefefefefefefefefefefefefefefefe"),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.text import plain_text
+from millstream.broker.text.printing import plain_text
 
 
 @pytest.mark.parametrize("text", ["billing", "组", "café au lait", r"a\b"])

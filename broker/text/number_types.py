@@ -8,7 +8,7 @@ from __future__ import annotations
 import struct
 from enum import StrEnum
 
-from millstream.broker.text import java_double_text
+from millstream.broker.text.printing import java_double_text
 
 
 class NumberType(StrEnum):

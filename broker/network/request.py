@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeAlias, TypeVar
 
 import msgspec
 
-from millstream.broker.client_quirks import UNNAMED_SOFTWARE, ClientSoftware
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.network.client_quirks import UNNAMED_SOFTWARE, ClientSoftware
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.encoding import Detached, Encoder
 

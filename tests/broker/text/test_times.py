@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.times import check_milliseconds, iso_milliseconds
+from millstream.broker.text.times import check_milliseconds, iso_milliseconds
 
 
 @pytest.mark.parametrize("time_ms", [0, 8000, 1_700_000_000_000, 4_102_444_800_000])

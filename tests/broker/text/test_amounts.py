@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.amounts import plain_duration, plain_number
 from millstream.broker.config import validate_topic_configs
+from millstream.broker.text.amounts import plain_duration, plain_number
 from millstream.protocol.errors import KafkaError
 
 

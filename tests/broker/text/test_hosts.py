@@ -9,7 +9,6 @@ import pytest
 from support.network.canned_http import answer, serving
 from support.network.certificates import Identity
 
-from millstream.broker.blocking_http import HttpClient
 from millstream.broker.client.client import parse_addresses
 from millstream.broker.client.connection import ClientError, open_socket
 from millstream.broker.client.registry import _Node
@@ -20,7 +19,16 @@ from millstream.broker.config.listener_security import security_of
 from millstream.broker.config.listeners import on_every_interface
 from millstream.broker.controller.client_quotas import read_entity
 from millstream.broker.extensions.console.connect.connect_worker import Worker
-from millstream.broker.hosts import (
+from millstream.broker.network.http import is_expected_host
+from millstream.broker.network.http_client import exchange
+from millstream.broker.node.connection_overrides import ConnectionOverrides
+from millstream.broker.operations.acl_mistakes import host_mistake
+from millstream.broker.platform.blocking_http import HttpClient
+from millstream.broker.security.acls import is_at
+from millstream.broker.security.client import ClientSecurity
+from millstream.broker.security.oauth_client import TokenSource
+from millstream.broker.security.tls import client_context, server_context
+from millstream.broker.text.hosts import (
     comparable_host,
     host_and_port,
     host_text,
@@ -29,14 +37,6 @@ from millstream.broker.hosts import (
     parse_host,
     split_address,
 )
-from millstream.broker.network.http import is_expected_host
-from millstream.broker.network.http_client import exchange
-from millstream.broker.node.connection_overrides import ConnectionOverrides
-from millstream.broker.operations.acl_mistakes import host_mistake
-from millstream.broker.security.acls import is_at
-from millstream.broker.security.client import ClientSecurity
-from millstream.broker.security.oauth_client import TokenSource
-from millstream.broker.security.tls import client_context, server_context
 from millstream.broker.tools.cli import health
 from millstream.broker.tools.cli.admin.configs import example
 from millstream.broker.tools.processes.plan import plan_processes

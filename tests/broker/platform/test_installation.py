@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
-from millstream.broker.installation import Installation, how_to_install_extra, source_of
+from millstream.broker.platform.installation import Installation, how_to_install_extra, source_of
 
-PROJECT = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
+PROJECT = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())["project"]
 
 
 @pytest.mark.parametrize("extra", ["oauth", "kerberos", "schemas", "tiered"])

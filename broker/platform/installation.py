@@ -85,7 +85,7 @@ def how_to_install_extra(extra: str) -> str:
         requirements = []
     packages = [found[1] for found in map(_OF_EXTRA.fullmatch, requirements) if found and found[2] == extra]
     # Without package metadata, Millstream runs from a checkout that is not installed. Name that folder instead.
-    return how_to_install(*packages or [f"{Path(__file__).resolve().parents[1]}[{extra}]"])
+    return how_to_install(*packages or [f"{Path(__file__).resolve().parents[2]}[{extra}]"])
 
 
 def how_to_install(*packages: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from enum import Enum, auto
 
-from millstream.broker.topic_names import CONSUMER_OFFSETS, SCHEMAS, SHARE_GROUP_STATE, TRANSACTION_STATE
+from millstream.broker.text.topic_names import CONSUMER_OFFSETS, SCHEMAS, SHARE_GROUP_STATE, TRANSACTION_STATE
 
 POLICY = "cleanup.policy"
 RETENTION = ("retention.ms", "retention.bytes")

@@ -17,7 +17,7 @@ from typing import IO, Any
 from urllib.error import HTTPError, URLError
 from urllib.parse import urljoin, urlsplit
 
-from millstream.broker.hosts import basic_authorization, resolver_name, split_login
+from millstream.broker.text.hosts import basic_authorization, resolver_name, split_login
 
 REDIRECTS_MAX = 10
 # What a request raises. ValueError is for an address or a header that cannot be sent.

@@ -14,8 +14,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from millstream.broker.config_errors import ConfigError
-from millstream.broker.text_files import TextFileError, read_latin_1_file
+from millstream.broker.text.config_errors import ConfigError
+from millstream.broker.text.files import TextFileError, read_latin_1_file
 
 _BLANKS = " \t\f"
 _ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}

@@ -2,7 +2,7 @@ from itertools import pairwise
 
 from support.processes.former_version import releases
 
-from millstream.broker.releases import PREVIOUS_RELEASE, release_rank
+from millstream.broker.network.releases import PREVIOUS_RELEASE, release_rank
 
 
 def test_previous_release_is_the_last_one_before_this_version():

@@ -9,7 +9,13 @@ import zlib
 
 import pytest
 
-from millstream.broker.patterns import LIST_LENGTH_MAX, PATTERN_LENGTH_MAX, MatchingTime, compile_pattern, name_matcher
+from millstream.broker.text.patterns import (
+    LIST_LENGTH_MAX,
+    PATTERN_LENGTH_MAX,
+    MatchingTime,
+    compile_pattern,
+    name_matcher,
+)
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import weakref
 
-from millstream.broker.request import Deferred
+from millstream.broker.network.request import Deferred
 
 
 class Receiver:
