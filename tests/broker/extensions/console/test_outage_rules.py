@@ -123,7 +123,7 @@ def test_partition_without_a_leader_counts_as_unknown_and_not_as_zero(node, cons
     assert "Waiting unknown" in text_of(console.page("/groups/workers/queue"))
     assert re.search("Offsets at least .* Size at least .* behind 0 unknown", overview)
     assert "`" not in overview
-    assert "<code>millstream" in console.page("/")
+    wait_until(lambda: "<code>millstream" in console.page("/"))
 
 
 def test_effect_on_a_partition_without_a_leader_is_unknown_and_not_none(node, console):
