@@ -74,6 +74,9 @@ class NoLeaderYet:
         self.rounds = 0
         self.has_settled = asyncio.Event()
 
+    def awaited_voters(self):
+        return []
+
     async def members_changed(self) -> None:
         self.has_settled.set()
         await asyncio.Event().wait()
