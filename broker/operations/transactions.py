@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, check
 from millstream.broker.client.mirrors import mirrored_topics
 from millstream.broker.client.transactions import (
     OpenTransaction,
@@ -20,9 +20,15 @@ from millstream.broker.client.transactions import (
 from millstream.broker.operations.plan import Plan
 from millstream.broker.text.topic_names import TRANSACTION_STATE, name_partitions
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
-from millstream.protocol.messages.transaction_states import TransactionState
+from millstream.protocol.messages.transaction_states import (
+    ListTransactionsRequest,
+    ListTransactionsResponse,
+    TransactionState,
+)
+from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
 
 HANGING = "Hanging"
+_UNFINISHED = ("Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence")
 
 
 class MayBeCommitted(ClientError):
@@ -88,6 +94,25 @@ def plan_abort(
     elif found.doubt:
         count = "It is unknown whether the transaction is committed in other partitions."
     return Abort(title="Abort the transaction", losses=losses, counts=[count], found=found)
+
+
+def abort_all_of_node(client: Client) -> None:
+    """Abort the open transactions that the client's node coordinates, and wait for their markers.
+
+    This is for the reset of a test's cluster. It fences the producers."""
+
+    def end() -> None:
+        listed = client.any().send(ListTransactionsRequest(state_filters=list(_UNFINISHED)), ListTransactionsResponse)
+        check(listed.error_code, None, about="cannot list the transactions")
+        for each in listed.transaction_states:
+            if each.transaction_state == "Ongoing":
+                request = InitProducerIdRequest(transactional_id=each.transactional_id, transaction_timeout_ms=1)
+                response = client.any().send(request, InitProducerIdResponse)
+                check(response.error_code, None, about=f"transactional id {each.transactional_id}")
+        if listed.transaction_states:
+            raise KafkaError(ErrorCode.CONCURRENT_TRANSACTIONS, "a transaction has not ended yet")
+
+    client.retry(end)
 
 
 def blocking_transactions(

@@ -21,12 +21,6 @@ CHANGES = {
         create_acls delete_acls alter_quotas alter_user""",
     "transactions": "InitProducerIdRequest WriteTxnMarkersRequest fence_producer write_abort_marker",
 }
-# The files that do not use an operation yet. Add none.
-REMAINING = {
-    "transactions": {
-        "broker/extensions/setup/removing.py",
-    },
-}
 
 
 def test_front_ends_send_no_request_that_changes_something():
@@ -36,7 +30,7 @@ def test_front_ends_send_no_request_that_changes_something():
 
     for area, names in CHANGES.items():
         found = {file for file in imported if imported[file].intersection(names.split())}
-        assert found == REMAINING.get(area, set()), area
+        assert not found, area
 
 
 def imported_names(file):

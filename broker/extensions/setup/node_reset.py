@@ -50,6 +50,7 @@ from millstream.broker.extensions.setup.subjects import Subjects
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import SCHEMAS, MetadataImage, is_internal
 from millstream.broker.network import Dispatcher
+from millstream.broker.operations.transactions import abort_all_of_node
 from millstream.protocol import ErrorCode, KafkaError, TopicIdPartition, TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL, ListedGroup, ListGroupsRequest
 
@@ -144,7 +145,7 @@ class NodeReset:
                     await self._with_client(self._remove_mirrors)
                 self._epochs = _coordinator_epochs(self._image)
             case "coordinators":
-                await self._with_client(removing.end_transactions)
+                await self._with_client(abort_all_of_node)
                 await self._delete_groups()
                 if not options.keep_topics:
                     await self._reset_schemas()

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from millstream.broker.client.acls import only
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import Alterations
-from millstream.broker.client.errors import check
 from millstream.broker.client.mirrors import DeleteMirror, Outcome, send_command
 from millstream.broker.client.quotas import comparable, describe_quotas
 from millstream.broker.client.users import describe_users
@@ -16,12 +15,7 @@ from millstream.broker.metadata import MetadataImage
 from millstream.broker.operations.access import AccessChange
 from millstream.broker.operations.settings import settings_change
 from millstream.broker.operations.topics import deletion
-from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ResourceType
-from millstream.protocol.messages.transaction_states import ListTransactionsRequest, ListTransactionsResponse
-from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
-
-_UNFINISHED = ("Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence")
 
 
 def remove_access(client: Client, image: MetadataImage, setup: Setup) -> None:
@@ -51,23 +45,6 @@ def remove_settings(client: Client, image: MetadataImage, setup: Setup) -> None:
         others = [key for key in image.resource_configs(kind, name) if key not in wanted]
         if others:
             settings_change(kind, name, Alterations(delete=others)).apply(client)
-
-
-def end_transactions(client: Client) -> None:
-    """Abort the open transactions that this node coordinates, and wait for their markers. This fences producers."""
-
-    def end() -> None:
-        listed = client.any().send(ListTransactionsRequest(state_filters=list(_UNFINISHED)), ListTransactionsResponse)
-        check(listed.error_code, None, about="cannot list the transactions")
-        for each in listed.transaction_states:
-            if each.transaction_state == "Ongoing":
-                request = InitProducerIdRequest(transactional_id=each.transactional_id, transaction_timeout_ms=1)
-                response = client.any().send(request, InitProducerIdResponse)
-                check(response.error_code, None, about=f"transactional id {each.transactional_id}")
-        if listed.transaction_states:
-            raise KafkaError(ErrorCode.CONCURRENT_TRANSACTIONS, "a transaction has not ended yet")
-
-    client.retry(end)
 
 
 def remove_topics(client: Client, image: MetadataImage, topics: Sequence[str]) -> None:

@@ -116,6 +116,7 @@ def test_preview_of_a_reset_stays_within_the_records(node, console, orders):
     assert committed_offsets(node.client, orders) == {(orders, 0): 1}
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("path", "changes"), [("/topics/{}/deletion?before", "lost"), ("/groups/{}/reset?to", "offsets")]
 )
