@@ -6,6 +6,7 @@ from contextlib import closing
 import confluent_kafka
 import pytest
 from support.manual import PAGES, Page
+from support.processes.broker_process import BrokerProcess
 from support.waiting import wait_until
 
 import millstream
@@ -36,7 +37,7 @@ def test_sites_guide_forwards_a_record_that_was_written_while_the_link_was_down(
         (tmp_path / "site.yaml").write_text(page.localized(page.blocks("yaml")[0]))
         page.run_through("topics create")
         centre.stop()
-        with millstream.Cluster(setup=tmp_path / "site.yaml") as site, page:
+        with BrokerProcess(tmp_path / "site", {"setup.file": str(tmp_path / "site.yaml")}) as site, page:
             page.use(site.bootstrap)
             page.run_through("produce")
             centre.start()
