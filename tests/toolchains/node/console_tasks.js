@@ -352,7 +352,7 @@ const tasks = {
   async "learn why the offsets of a busy group cannot change"() {
     await page.goto(`${url}/groups/billing`);
     await send("Change the offsets", { Continue: "earliest" }, "Preview");
-    await see("Stop them first");
+    await see("stop them before you reset the offsets");
   },
   async "register schemas, and compare versions"() {
     const schema = (...names) =>
