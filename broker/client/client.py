@@ -344,8 +344,12 @@ class Client:
     # --- connections -----------------------------------------------------------------------------------
 
     def disconnect(self) -> None:
-        """Close all connections and clear the cached leaders. The next request connects again."""
-        self.close()
+        """Close the connections and clear the cached leaders. The next request connects again.
+
+        A connection with an unread response stays open. Without idempotence, a producer would repeat its records."""
+        for address, connection in list(self._connections.items()):
+            if not connection.awaits_response:
+                self._connections.pop(address).close()
         self._leaders.clear()
 
     def _connect(self, address: Address) -> Connection:

@@ -120,6 +120,11 @@ class Connection:
         """False if the next response may belong to another request: after an interruption, or in a forked process."""
         return not self._is_in_request and self._pid in (None, os.getpid())
 
+    @property
+    def awaits_response(self) -> bool:
+        """Whether the caller of `start` has yet to read its response."""
+        return self._receive_started is not None
+
     def version(self, api: AnyApi, *, max_version: int | None = None) -> int:
         """The newest version of `api` that both sides support, up to `max_version`."""
         our_min, our_max = RESPONSES[api].__schema__.versions

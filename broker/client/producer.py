@@ -330,7 +330,7 @@ class Producer:
         if not self._awaited:
             self._start()
         awaited, self._awaited = self._awaited, []
-        # A retry may close all connections. Without idempotence, an unread response would then cause duplicates.
+        # Without idempotence, the retry would repeat the records of a response that is not handled.
         _call_all(awaited)
 
     def _start(self) -> None:

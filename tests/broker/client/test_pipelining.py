@@ -77,9 +77,10 @@ def test_retry_neither_repeats_nor_reorders_records(cluster, client, topic, name
     assert_stored_once_and_in_order(cluster, topic)
 
 
-def test_failure_of_one_leader_repeats_nothing_at_the_others_without_idempotence(cluster, client, topic):
+@pytest.mark.parametrize("node", [1, 2], ids=["which also answers other requests", "which only leads"])
+def test_failure_of_one_leader_repeats_nothing_at_the_others_without_idempotence(cluster, client, topic, node):
     cluster.create_topic(topic, partitions=PARTITIONS)
-    fault = cluster.disconnect("Produce", node=cluster.leader(topic, 0), skip=1, times=2)
+    fault = cluster.disconnect("Produce", node=node, skip=1, times=2)
     producer = Producer(client, topic, acks=1, send_bytes_max=1)
 
     write(producer, between=lambda block: client.partitions(topic))  # that request shares a connection with them
