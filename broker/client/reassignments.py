@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from functools import partial
+from collections.abc import Mapping, Sequence
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import ClientError, check, check_all
+from millstream.broker.client.errors import check, check_all
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.cluster import DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse
 from millstream.protocol.messages.controller import UnregisterBrokerRequest, UnregisterBrokerResponse
@@ -14,8 +13,6 @@ from millstream.protocol.messages.replicas import (
     THROTTLE_TAG,
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
-    DescribeLogDirsRequest,
-    DescribeLogDirsResponse,
     ElectLeadersRequest,
     ElectLeadersResponse,
     ListPartitionReassignmentsRequest,
@@ -28,9 +25,6 @@ from millstream.protocol.messages.replicas import (
 
 PREFERRED, UNCLEAN = 0, 1
 FENCED_BROKERS_MIN_VERSION = 2
-
-# The size in bytes of each replica, by (node id, topic, partition).
-ReplicaSizes = dict[tuple[int, str, int], int]
 
 
 def running_moves(client: Client) -> dict[TopicPartition, Sequence[int]]:
@@ -85,47 +79,6 @@ def reassign(
             for each in result.partitions
         ]
     )
-
-
-def replica_sizes(client: Client) -> ReplicaSizes:
-    """Bytes of each replica on the available nodes."""
-    sizes: ReplicaSizes = {}
-    for node_id in client.brokers():
-        response = client.retry(partial(_describe_log_dirs, client, node_id))
-        check(response.error_code, None, about=f"cannot read the sizes of the partitions on node {node_id}")
-        for directory in response.results:
-            for topic in directory.topics:
-                for partition in topic.partitions:
-                    if not partition.is_future_key:
-                        sizes[node_id, topic.name, partition.partition_index] = partition.partition_size
-    return sizes
-
-
-def check_directories(client: Client, expected: Mapping[int, set[str]]) -> None:
-    """Raise ClientError if a node lacks a log directory that is `expected` of it.
-
-    This is only checked, because replicas cannot be moved between directories."""
-    for node_id, directories in sorted(expected.items()):
-        response = client.retry(partial(_describe_log_dirs, client, node_id))
-        check(response.error_code, None, about=f"cannot read the data directory of node {node_id}")
-        present = [result.log_dir for result in response.results]
-        if missing := sorted(directories.difference(present)):
-            raise ClientError(f"node {node_id} has its data in {', '.join(present)}, and no directory {missing[0]}")
-
-
-def leader_sizes(client: Client, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-    """The bytes of each partition on the disk of its leader."""
-    found: dict[TopicPartition, int] = {}
-    for connection, led in client.by_leader(partitions):
-        response = connection.send(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse)
-        topics = [topic for result in response.results for topic in result.topics]
-        sizes = {(one.name, each.partition_index): each.partition_size for one in topics for each in one.partitions}
-        found |= {one: sizes[one] for one in led if one in sizes}
-    return found
-
-
-def _describe_log_dirs(client: Client, node_id: int) -> DescribeLogDirsResponse:
-    return client.broker(node_id).send(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse)
 
 
 def elect_leaders(

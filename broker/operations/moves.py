@@ -10,15 +10,14 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.reassignments import (
-    ReplicaSizes,
     elect_leaders,
     fenced_brokers,
     reassign,
     registered_brokers,
-    replica_sizes,
     running_moves,
     unregister_broker,
 )
+from millstream.broker.client.sizes import ReplicaSizes, replica_sizes
 from millstream.broker.config import MIN_ISR
 from millstream.broker.operations.move_throttles import MoveThrottle
 from millstream.broker.operations.placement import Move, Placement, moves_to

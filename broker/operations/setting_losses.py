@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import available_offsets, found_or_end, offset_ranges, segment_reports
-from millstream.broker.client.reassignments import leader_sizes
 from millstream.broker.client.segment_reports import SegmentReport
+from millstream.broker.client.sizes import partition_sizes
 from millstream.broker.operations.retention import POLICY, RETENTION, RETENTION_BYTES, Limits, kept_offset, limit_of
 from millstream.broker.text.printing import count_text, duration_text, size_text
 from millstream.protocol import KafkaError, TopicPartition
@@ -194,7 +194,7 @@ def _bounds(client: Client, change: Comparison, ranges: Mapping[TopicPartition, 
     sizes: dict[TopicPartition, int] = {}
     if size_bytes < math.inf and change.after.get(TIERING, "").strip().lower() != "true":
         with suppress(ClientError, KafkaError):
-            sizes = leader_sizes(client, ranges)
+            sizes = partition_sizes(client, client.topics(sorted({topic for topic, _ in ranges})), lambda _: None)
     return {
         one: ranges[one].stop if change.lowers(TIERING) or sizes.get(one, math.inf) > size_bytes else offset
         for one, offset in _older_until(client, ranges, age_ms).items()

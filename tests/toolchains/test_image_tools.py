@@ -80,6 +80,7 @@ def write_json(path: Path, content: object) -> str:
         ("kafka-features upgrade --feature transaction.version=2", 0),
         ("kafka-features downgrade --feature transaction.version=1 --dry-run", 0),
         ("kafka-features upgrade --metadata 4.1", 1),
+        ("kafka-log-dirs --describe --topic-list t", 0),
         ("kafka-leader-election --election-type preferred --all-topic-partitions", 0),
         ("kafka-leader-election --election-type unclean --topic t --partition 0", 0),
         ("kafka-leader-election --election-type preferred --topic missing --partition 0", 1),

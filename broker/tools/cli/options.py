@@ -323,10 +323,10 @@ def named_partitions(client: Client, items: Sequence[str]) -> list[TopicPartitio
     return named
 
 
-def parse_nodes(text: str) -> list[int]:
+def parse_nodes(text: str, *, option: str = "--to") -> list[int]:
     """Parse `1,2,3`."""
     if not all(name.strip().isdecimal() for name in text.split(",")):
-        raise typer.BadParameter(f"{text!r} must have the form 1,2,3", param_hint="--to")
+        raise typer.BadParameter(f"{text!r} must have the form 1,2,3", param_hint=option)
     return list(dict.fromkeys(int(name) for name in text.split(",")))
 
 

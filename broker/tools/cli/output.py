@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from millstream.broker.text.printing import plain_text, with_full_stop
+from millstream.broker.text.printing import plain_text, size_text, with_full_stop
 from millstream.broker.tools.terminal import literal_console
 from millstream.protocol import KafkaError
 
@@ -79,7 +79,7 @@ def show_rows(rows: Sequence[Row], *, columns: Mapping[str, str], as_json: bool,
     """Print rows as a table or as a JSON list.
 
     `columns` maps the keys to show in the table to their headings; JSON includes all keys. `empty` is the message if
-    there are no rows.
+    there are no rows. A table shows `size_bytes` with a unit, or as unknown if it is None.
     """
     if as_json:
         show_json(rows)
@@ -125,6 +125,10 @@ def format_cell(value: Any) -> str:
             return ",".join(map(format_cell, value))
         case _:
             return plain_text(str(value))
+
+
+def format_size(size_bytes: int | None) -> str:
+    return "unknown" if size_bytes is None else size_text(size_bytes)
 
 
 @contextmanager
@@ -176,4 +180,8 @@ def _show_plain_table(rows: Sequence[Row], columns: Mapping[str, str]) -> None:
 
 
 def _cells(rows: Sequence[Row], columns: Mapping[str, str]) -> list[list[str]]:
-    return [list(columns.values()), *([format_cell(row[key]) for key in columns] for row in rows)]
+    return [list(columns.values()), *([_cell(row, key) for key in columns] for row in rows)]
+
+
+def _cell(row: Row, key: str) -> str:
+    return format_size(row[key]) if key == "size_bytes" else format_cell(row[key])

@@ -17,7 +17,8 @@ from typing import Any
 
 from millstream.broker.client.client import Bootstrap, Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.reassignments import fenced_brokers, reassignments, replica_sizes
+from millstream.broker.client.reassignments import fenced_brokers, reassignments
+from millstream.broker.client.sizes import replica_sizes
 from millstream.broker.config import BrokerConfig
 from millstream.broker.health.disk import nearly_full_bytes
 from millstream.broker.node.security import peer_security

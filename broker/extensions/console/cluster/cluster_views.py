@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Literal, TypeVar
 
+from millstream.broker.client.sizes import topic_size
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.console.access.permissions import permissions_of_topic
 from millstream.broker.extensions.console.gateway.partition_logs import LogReader, PartitionLogs
@@ -246,24 +247,22 @@ def _topic_details(visitor: Visitor, topic: TopicImage, logs: PartitionLogs) -> 
 def _topic_row(
     visitor: Visitor, topic: TopicImage, logs: PartitionLogs, retention: Retention | None = None
 ) -> Steps[TopicRow]:
-    records = size_bytes = offline = under_replicated = 0
-    is_complete = True
+    records = offline = under_replicated = 0
+    sizes = []
     for assigned in topic.partitions:
         log = logs.found.get((topic.name, assigned.partition))
-        if log is None:
-            is_complete = False
-        else:
-            records += max(0, log.end_offset - log.start_offset)
-            size_bytes += log.size_bytes
+        sizes.append(None if log is None else log.size_bytes)
+        records += 0 if log is None else max(0, log.end_offset - log.start_offset)
         offline += assigned.leader == NO_LEADER
         under_replicated += len(assigned.isr) < len(assigned.replicas)
         yield
+    size_bytes = topic_size(sizes)
     return TopicRow(
         name=topic.name,
         partitions=len(topic.partitions),
         replicas=len(topic.partitions[0].replicas) if topic.partitions else 0,
-        records=records if is_complete else None,
-        size_bytes=size_bytes if is_complete and visitor.may(DESCRIBE_SIZES) else None,
+        records=None if size_bytes is None else records,
+        size_bytes=size_bytes if visitor.may(DESCRIBE_SIZES) else None,
         records_per_second=logs.records_per_second.get(topic.name),
         retention=retention,
         is_internal=topic.internal,

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from millstream.broker.client.sizes import sizes_in
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.console.gateway.nodes import ask_nodes
 from millstream.broker.handler_support import Services
@@ -153,7 +154,7 @@ async def _ask_leader(peer: PeerConnection, partitions: Sequence[TopicPartition]
 
 
 async def replica_sizes(peer: PeerConnection, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, int]:
-    found = {}
+    found: dict[TopicPartition, int] = {}
     for start in range(0, len(partitions), PARTITIONS_PER_REQUEST):
         topics: dict[str, DescribableLogDirTopic] = {}
         for topic, index in partitions[start : start + PARTITIONS_PER_REQUEST]:
@@ -162,10 +163,7 @@ async def replica_sizes(peer: PeerConnection, partitions: Sequence[TopicPartitio
         response = await peer.send(
             request, DescribeLogDirsResponse, version=DESCRIBE_LOG_DIRS_VERSION, timeout_ms=TIMEOUT_MS
         )
-        for directory in response.results:
-            for answered in directory.topics:
-                for each in answered.partitions:
-                    found[answered.name, each.partition_index] = each.partition_size
+        found |= sizes_in(response.results)
     return found
 
 

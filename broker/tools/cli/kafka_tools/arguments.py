@@ -20,6 +20,8 @@ def tool_arguments(tool: KafkaTool, arguments: Sequence[str]) -> list[str]:
     rest = list(arguments)
     if tool.has("--zookeeper"):
         raise typer.BadParameter("use --bootstrap-server HOST:PORT of a broker instead", param_hint="--zookeeper")
+    if tool.has("--sizes") and tool.has_kafkas_output:
+        raise typer.BadParameter("Kafka's format has no sizes: use `millstream topics`", param_hint="--sizes")
     if tool.name == CONSUMER:
         return ["--follow", *rest]
     if tool.name == PRODUCER:

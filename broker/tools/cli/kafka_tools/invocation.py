@@ -11,6 +11,7 @@ from dataclasses import dataclass
 TIMEOUT_S = 60.0
 CONSUMER, PRODUCER = "kafka-console-consumer", "kafka-console-producer"
 TOPICS, GROUPS, CONFIGS, OFFSETS = "kafka-topics", "kafka-consumer-groups", "kafka-configs", "kafka-get-offsets"
+LOG_DIRS = "kafka-log-dirs"
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +31,7 @@ class KafkaTool:
 
     @property
     def has_kafkas_output(self) -> bool:
-        return self.name in (TOPICS, GROUPS, CONFIGS, OFFSETS) and not self.has("--json")
+        return self.name in (TOPICS, GROUPS, CONFIGS, OFFSETS, LOG_DIRS) and not self.has("--json")
 
 
 _current: ContextVar[KafkaTool | None] = ContextVar("kafka_tool", default=None)

@@ -14,6 +14,7 @@
     kafka-transactions describe --transactional-id i      millstream transactions describe i
     kafka-reassign-partitions --verify ...                millstream partitions status plan.json
     kafka-leader-election --topic t --partition 0 ...     millstream partitions elect-leaders t:0
+    kafka-log-dirs --describe --topic-list a,b            millstream partitions sizes a b
     kafka-metadata-quorum describe --status               millstream quorum describe --status
     kafka-features upgrade --feature f=2                  millstream features upgrade f=2 --execute
     kafka-cluster cluster-id                              millstream cluster id

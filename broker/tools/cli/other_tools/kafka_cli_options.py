@@ -16,6 +16,7 @@ from millstream.broker.tools.cli.other_tools.kafka_cli_rewrites import (
     new_voter,
     quota_entities,
     quota_filter,
+    topic_list,
 )
 from millstream.broker.tools.cli.records.console_properties import NOT_TUNED, consumer_properties, producer_properties
 from millstream.broker.tools.cli.topics.patterns import name_filters, names_or_patterns
@@ -191,6 +192,9 @@ TRANSLATIONS: Mapping[str, Translation] = {
         _PLAN, ignored={"--replica-alter-log-dirs-throttle": "this command moves nothing between directories"}
     ),
     "partitions status": _PLAN,
+    "partitions sizes": Translation(
+        flags={"--describe": ()}, options={"--broker-list": ("--nodes",)}, rewrite=topic_list
+    ),
     "partitions cancel": Translation(rewrite=moved_partitions),
     "partitions elect-leaders": Translation(
         flags={"--all-topic-partitions": ()}, options={"--admin.config": ("--command-config",)}, rewrite=election
@@ -217,7 +221,7 @@ TRANSLATIONS: Mapping[str, Translation] = {
 
 # By command: an option, and the one that makes it pointless. The command says so, because scripts may have both.
 OVERRULED: Mapping[str, Mapping[str, str]] = {
-    "topics list": {"--json": "--names"},
+    "topics list": {"--json": "--names", "--sizes": "--names"},
     "groups list": {"--json": "--names"},
     "groups reset-offsets": {"--json": "--export"},
     "quorum describe": {"--json": "--status"},

@@ -44,7 +44,7 @@ _CONFIG_ENTITIES = {
 # The options that the functions below read. No table of a command lists them, but an error must not call them unknown.
 REWRITTEN_OPTIONS = frozenset({
     "--entity-type", "--entity-name", "--entity-default", "--broker-defaults", "--add-config", "--add-config-file",
-    "--delete-config", "--topics-to-move-json-file", "--feature", "--metadata", "--release-version",
+    "--delete-config", "--topics-to-move-json-file", "--feature", "--metadata", "--release-version", "--topic-list",
     *(f"--{entity_type.removesuffix('s')}" for entity_type in _CONFIG_ENTITIES),
 })  # fmt: skip
 # Matches the name of a setting. Names of loggers are settings, too.
@@ -161,6 +161,12 @@ def moved_partitions(arguments: Sequence[str]) -> list[str]:
     """Replace `--reassignment-json-file` with the partitions in the file."""
     rest = list(arguments)
     return [name for path in take_option(rest, "--reassignment-json-file") for name in read_partitions(path)] + rest
+
+
+def topic_list(arguments: Sequence[str]) -> list[str]:
+    """Replace `--topic-list a,b` with these topics."""
+    rest = list(arguments)
+    return [topic for names in take_option(rest, "--topic-list") for topic in names.split(",") if topic] + rest
 
 
 def election(arguments: Sequence[str]) -> list[str]:

@@ -43,6 +43,7 @@ _SCRIPTS: Mapping[str, Sequence[str]] = {
     "kafka-features": ["features"],
     "kafka-get-offsets": ["offsets"],
     "kafka-leader-election": ["partitions", "elect-leaders"],
+    "kafka-log-dirs": ["partitions", "sizes"],
     "kafka-metadata-quorum": ["quorum"],
     "kafka-reassign-partitions": ["partitions"],
     "kafka-share-groups": ["groups"],

@@ -7,7 +7,8 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.reassignments import replica_sizes, running_moves
+from millstream.broker.client.reassignments import running_moves
+from millstream.broker.client.sizes import replica_sizes
 from millstream.broker.operations.move_throttles import MoveThrottle, end_throttle_of, owners_of, throttles
 from millstream.broker.operations.moves import POLL_S, full_sizes
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool

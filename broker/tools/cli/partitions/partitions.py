@@ -46,6 +46,7 @@ from millstream.broker.tools.cli.output import (
 from millstream.broker.tools.cli.partitions import checks as partition_checks
 from millstream.broker.tools.cli.partitions import reassignments
 from millstream.broker.tools.cli.partitions.moves import end_throttle, new_throttle, wait_for_moves
+from millstream.broker.tools.cli.partitions.sizes import sizes
 from millstream.broker.tools.cli.plans import ask_at_terminal, say_effect
 
 app = typer.Typer(
@@ -208,6 +209,7 @@ def progress(client: Client) -> None:
     say("No partition is moving.")
 
 
+app.command("sizes", cls=KafkaCommand)(sizes)
 app.command("check")(partition_checks.check)
 app.command("plan", cls=KafkaCommand)(reassignments.plan)
 app.command("apply", cls=KafkaCommand)(reassignments.apply)

@@ -15,7 +15,8 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.reassignments import check_directories, reassignments, running_moves
+from millstream.broker.client.reassignments import reassignments, running_moves
+from millstream.broker.client.sizes import check_directories
 from millstream.broker.operations.moves import available_nodes, new_placement, plan_moves
 from millstream.broker.operations.placement import Move
 from millstream.broker.tools.cli.options import Throttle, Yes, parse_nodes

@@ -14,6 +14,7 @@ from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError, UnknownTopic
 from millstream.broker.client.offsets import end_offsets, first_offsets, list_offsets
 from millstream.broker.client.reassignments import reassignments
+from millstream.broker.client.sizes import partition_sizes, topic_size
 from millstream.broker.operations.plan import Plan
 from millstream.broker.operations.topics import Growth, NewTopic, deletion, growth, plan_deletion, plan_growth, state_in
 from millstream.broker.text.topic_names import name_some
@@ -31,7 +32,16 @@ from millstream.broker.tools.cli.options import (
     with_options,
 )
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
-from millstream.broker.tools.cli.output import raise_all, say, show, show_json, show_result, show_rows, warn
+from millstream.broker.tools.cli.output import (
+    format_size,
+    raise_all,
+    say,
+    show,
+    show_json,
+    show_result,
+    show_rows,
+    warn,
+)
 from millstream.broker.tools.cli.plans import ask_always, ask_at_terminal
 from millstream.broker.tools.cli.topics.filters import PartitionFilter, filter_options
 from millstream.broker.tools.cli.topics.patterns import (
@@ -50,6 +60,7 @@ from millstream.protocol.messages.metadata import MetadataResponseTopic
 
 NO_LEADER = -1
 _TIERED_COLUMNS = {"earliest": "EARLIEST", "earliest_local": "EARLIEST LOCAL"}
+_SIZE_COLUMN = {"size_bytes": "SIZE"}
 
 app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="List, create, describe, alter, empty and delete topics.")
 app.command("empty", cls=KafkaCommand)(empty)
@@ -57,6 +68,10 @@ app.command("empty", cls=KafkaCommand)(empty)
 Names = Annotated[list[str] | None, typer.Argument(metavar="TOPIC", help="Names of the topics.")]
 IfExists = Annotated[bool, typer.Option("--if-exists", help="Ignore topics that do not exist.")]
 ExcludeInternal = Annotated[bool, typer.Option("--exclude-internal", help="Leave out internal topics.")]
+Sizes = Annotated[
+    bool,
+    typer.Option("--sizes", help="Show the disk space of one replica. It is unknown if a leader does not answer."),
+]
 
 
 @app.command("list", cls=KafkaCommand)
@@ -64,6 +79,7 @@ def list_topics(
     client: Client,
     internal: Annotated[bool, typer.Option("--internal", help="Include internal topics.")] = False,
     matching: Matching = None,
+    sizes: Sizes = False,
     names: NamesOnly = False,
     as_json: Json = False,
 ) -> None:
@@ -72,30 +88,39 @@ def list_topics(
     \b
     Examples:
       millstream topics list
-      millstream topics list --internal --json
+      millstream topics list --internal --sizes --json
       millstream topics list --matching 'orders.*'
     """
     if tool := imitated_tool():
         show(*matching_topics(client, matching or [".*"], internal=not tool.has("--exclude-internal")) or [""])
         return
-    wanted = set(matching_topics(client, matching, internal=internal) if matching else ())
-    rows = [
+    found = [topic for topic in client.topics(None) if internal or not topic.is_internal]
+    if matching:
+        wanted = set(matching_topics(client, matching, internal=internal))
+        found = [topic for topic in found if topic.name in wanted and (internal or not state_in(topic.name or ""))]
+    if names:
+        show(*(topic.name or "" for topic in found))
+        return
+    rows: list[dict[str, object]] = [
         {
             "topic": topic.name,
             "partitions": len(topic.partitions),
             "replicas": max((len(p.replica_nodes) for p in topic.partitions), default=0),
             "internal": topic.is_internal,
         }
-        for topic in client.topics(None)
-        if internal or not topic.is_internal
+        for topic in found
     ]
-    if matching:
-        rows = [row for row in rows if row["topic"] in wanted and (internal or not state_in(str(row["topic"])))]
-    if names:
-        show(*(str(row["topic"]) for row in rows))
-        return
     columns = {"topic": "TOPIC", "partitions": "PARTITIONS", "replicas": "REPLICAS"}
+    if sizes:
+        known = partition_sizes(client, found, warn)
+        for row, topic in zip(rows, found, strict=True):
+            row["size_bytes"] = _size_of(topic, known)
+        columns |= _SIZE_COLUMN
     show_rows(rows, columns=columns, as_json=as_json, empty="No topic matches." if matching else "There are no topics.")
+
+
+def _size_of(topic: MetadataResponseTopic, known: Mapping[TopicPartition, int]) -> int | None:
+    return topic_size([known.get((topic.name or "", each.partition_index)) for each in topic.partitions])
 
 
 @app.command("create", cls=KafkaCommand)
@@ -183,6 +208,7 @@ def describe_topics(
     with_overrides: Annotated[
         bool, typer.Option("--topics-with-overrides", help="Only topics that have settings of their own.")
     ] = False,
+    sizes: Sizes = False,
     *,
     only: PartitionFilter,
     as_json: Json = False,
@@ -191,7 +217,7 @@ def describe_topics(
 
     \b
     Examples:
-      millstream topics describe orders
+      millstream topics describe orders --sizes
       millstream topics describe --json
       millstream topics describe --under-replicated-partitions
     """
@@ -219,6 +245,8 @@ def describe_topics(
         }
         for topic in found
     ]
+    if sizes:
+        _add_sizes(described, found, partition_sizes(client, found, warn))
     if only.is_chosen:
         described = [topic for topic in described if topic["partitions"]]
     if imitated_tool():
@@ -232,6 +260,15 @@ def describe_topics(
         )
     else:
         _show_described(client, [each for each in described if each["configs"] or not with_overrides], as_json=as_json)
+
+
+def _add_sizes(
+    described: list[dict[str, Any]], topics: list[MetadataResponseTopic], known: Mapping[TopicPartition, int]
+) -> None:
+    for description, topic in zip(described, topics, strict=True):
+        description["size_bytes"] = _size_of(topic, known)
+        for row in description["partitions"]:
+            row["size_bytes"] = known.get((description["topic"], row["partition"]))
 
 
 def _show_described(client: Client, described: list[dict[str, Any]], *, as_json: bool) -> None:
@@ -250,9 +287,11 @@ def _show_described(client: Client, described: list[dict[str, Any]], *, as_json:
     }
     for topic in described:
         settings = " ".join(f"{name}={value}" for name, value in topic["configs"].items())
-        show(f"{topic['topic']}  id {topic['topic_id']}  {settings}".rstrip())
+        size = f"size {format_size(topic['size_bytes'])}  " if "size_bytes" in topic else ""
+        show(f"{topic['topic']}  id {topic['topic_id']}  {size}{settings}".rstrip())
         is_tiered = any("earliest" in row for row in topic["partitions"])
-        show_rows(topic["partitions"], columns=columns | _TIERED_COLUMNS if is_tiered else columns, as_json=False)
+        more = (_SIZE_COLUMN if size else {}) | (_TIERED_COLUMNS if is_tiered else {})
+        show_rows(topic["partitions"], columns=columns | more, as_json=False)
 
 
 def _existing(client: Client, topics: list[str]) -> list[str]:

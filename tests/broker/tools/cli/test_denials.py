@@ -97,3 +97,7 @@ def test_bench_runs_with_permissions_for_only_its_usual_topic(call, tmp_path):
 
     assert "cannot remove the topic of this run" in said and "millstream topics delete millstream-bench" in said
     assert json.loads((tmp_path / "result.json").read_text())["target"]["durability"].startswith("unknown")
+
+
+def test_sizes_are_refused_without_the_permission_for_the_cluster(call):
+    assert "CLUSTER_AUTHORIZATION_FAILED" in call("alice", ["kafka-log-dirs", "--describe"], code=1)
