@@ -33,7 +33,8 @@ def send_command(directory: Path, command: str) -> str:
                 connection.connect(address)
         except OSError:
             raise NotRunning(
-                f"no cluster is running in {directory}; start it with `millstream cluster start --data {directory}`"
+                f"no cluster is running in {directory.absolute()}. If yours has another data directory, name it with "
+                "--data; `millstream cluster start` prints it"
             ) from None
         connection.sendall(f"{command}\n".encode())
         with connection.makefile(encoding="utf-8") as answers:

@@ -28,6 +28,17 @@ def releases_of(bootstrap: Bootstrap, addresses: Sequence[Address]) -> list[str 
     return _ask_each(bootstrap, addresses, _release_of)
 
 
+def release_of(connection: Connection) -> str | None:
+    """None if the broker is not Millstream, or does not answer."""
+    request = DescribeClusterRequest(unknown_tagged_fields=[(RELEASE_TAG, b"")])
+    try:
+        response = connection.send(request, DescribeClusterResponse)
+    except (ClientError, KafkaError, ProtocolError):
+        return None
+    release = dict(response.unknown_tagged_fields or ()).get(RELEASE_TAG)
+    return None if release is None else bytes(release).decode(errors="replace")
+
+
 def known_releases(bootstrap: Bootstrap, brokers: Sequence[MetadataResponseBroker]) -> dict[int, str]:
     """The releases of those brokers that answer and name theirs, by node id."""
     found = zip(brokers, releases_of(bootstrap, [(each.host, each.port) for each in brokers]), strict=True)
@@ -61,15 +72,10 @@ def _features_if_reachable(broker: Bootstrap) -> ApiVersionsResponse | None:
 
 
 def _release_of(broker: Bootstrap) -> str | ClientError | None:
-    request = DescribeClusterRequest(unknown_tagged_fields=[(RELEASE_TAG, b"")])
-    try:
-        with closing(Client(broker)) as client:
-            try:
-                connection = client.any()
-            except ClientError as error:
-                return error
-            response = connection.send(request, DescribeClusterResponse)
-    except (ClientError, KafkaError, ProtocolError):
-        return None
-    release = dict(response.unknown_tagged_fields or ()).get(RELEASE_TAG)
-    return None if release is None else bytes(release).decode(errors="replace")
+    with closing(Client(broker)) as client:
+        try:
+            return release_of(client.any())
+        except ClientError as error:
+            return error
+        except (KafkaError, ProtocolError):
+            return None

@@ -15,7 +15,7 @@ from support.processes.ports import free_run_of_ports
 pytestmark = pytest.mark.exhaustive
 
 # The lines of the result whose figures differ from run to run.
-MEASURED = ("Message", "Latency", "Failed", "Longest pause")
+MEASURED = ("Rate", "Latency", "Failed", "Longest pause")
 
 
 @pytest.fixture

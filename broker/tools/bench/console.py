@@ -113,7 +113,7 @@ class Progress:
             return
         self._last_line_s, latencies = shown.at_s, shown.latencies
         parts = [
-            f"{shown.at_s:5.0f}/{self._total_s:.0f} s  Rate: {shown.records / shown.elapsed_s:,.0f} msg/s",
+            f"{shown.at_s:5.0f}/{self._total_s:.0f} s  Rate: {shown.records / shown.elapsed_s:,.0f} records/s",
             f"{shown.bytes / shown.elapsed_s / MEBIBYTE:,.1f} MB/s",
         ]
         if latencies.count:
@@ -152,8 +152,15 @@ def result_table(result: BenchResult) -> RenderableType:
 
 
 def verdict(result: BenchResult) -> str:
-    failures = f" {count_text(result.failed_messages, 'message')} failed." if result.failed_messages else ""
-    return _check_text(result) + failures
+    if not result.failed_messages:
+        return _check_text(result)
+    ending = "not completed" if result.options.mode in ("consume", "metadata") else "not acknowledged"
+    return f"{_check_text(result)} {count_text(result.failed_messages, _noun(result.options))} {ending}."
+
+
+def _noun(options: BenchOptions) -> str:
+    """What a run counts."""
+    return "topic" if options.mode == "metadata" else "record"
 
 
 def _check_text(result: BenchResult) -> str:
@@ -281,9 +288,9 @@ def unverified_rows(result: BenchResult) -> list[tuple[str, str]]:
 def _add_figures(table: Table, result: BenchResult) -> None:
     options = result.options
     table.add_row("Measured", f"{result.duration_secs:.3f} s")
-    table.add_row("Messages", f"{result.total_messages:,}")
+    table.add_row("Completed", count_text(result.total_messages, _noun(options)))
     table.add_row("Failed", f"{result.failed_messages:,}")
-    table.add_row("Message rate", f"{result.throughput_msg_per_sec:,.0f} msg/s")
+    table.add_row("Rate", f"{result.throughput_msg_per_sec:,.0f} {_noun(options)}s/s")
     if abs(result.requests_per_sec - result.throughput_msg_per_sec) > 1:
         # The consumer of librdkafka does not report its number of requests.
         table.add_row("Requests", f"{result.requests_per_sec:,.0f} req/s" if result.requests_per_sec else "not counted")
@@ -315,7 +322,7 @@ def load_text(options: BenchOptions) -> str:
     if options.processes > 1:
         text += f", {options.processes} processes"
     if options.rate_limit:
-        text += f", {options.rate_limit:g} msg/s open loop"
+        text += f", {options.rate_limit:g} records/s open loop"
     return text if options.mode == "produce" else f"{text}, {consumers}"
 
 
@@ -347,6 +354,5 @@ def _add_verification(table: Table, result: BenchResult) -> None:
             name.replace("_", " ").capitalize(), Text(f"{value:,}{scope}", style="red bold" if value else "green")
         )
     if found.unacknowledged:
-        table.add_row(
-            "Not acknowledged", f"{found.unacknowledged:,}, of which {found.unacknowledged_found:,} are stored"
-        )
+        stored = f"{found.unacknowledged_found:,} of them were stored nevertheless, which Kafka allows"
+        table.add_row("Not acknowledged", f"{count_text(found.unacknowledged, 'record')}; {stored}")

@@ -146,7 +146,7 @@ class BenchResult:
             )
         if self._missing_of_the_count:
             found.append(
-                f"{self._missing_of_the_count:,} messages of --message-count are missing: the run was interrupted, or "
+                f"{self._missing_of_the_count:,} records of --message-count are missing: the run was interrupted, or "
                 f"--duration {self.options.duration_s:g}s was too short"
             )
         if self.options.mode == "consume" and self.total_messages and self._idle_at_the_end_s:

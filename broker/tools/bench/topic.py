@@ -20,6 +20,7 @@ from dataclasses import dataclass
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, TimedOut
+from millstream.broker.client.releases import release_of
 from millstream.broker.client.topics import create_topic, delete_topic
 from millstream.broker.tools.bench.cluster import RETRY_INTERVAL_S, wait_for_leaders
 from millstream.broker.tools.bench.options import BenchOptions
@@ -130,12 +131,14 @@ def _create(client: Client, options: BenchOptions) -> None:
     if options.metadata_step == "auto-create":
         wait_for_leaders(client, options.topic, create=True)
         return
+    # Without the delay, the space returns at once. Hosted Kafka services may refuse this setting.
+    is_millstream = release_of(client.retry(client.any)) is not None
     create_topic(
         client,
         options.topic,
         partitions=options.partitions,
         replication_factor=options.replication_factor,
-        configs=options.topic_configs,
+        configs=({"file.delete.delay.ms": "0"} if is_millstream else {}) | options.topic_configs,
     )
 
 

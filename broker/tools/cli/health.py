@@ -23,6 +23,11 @@ TIMEOUT_S = 3.0
 RESPONSE_BYTES_MAX = 64 * 1024
 RETRY_S = 1.0
 HEALTHY, UNHEALTHY = 0, 1
+_SUCCESSES = {
+    "/health/ready": "serves clients",
+    "/health/live": "needs no restart",
+    "/health/safe-to-stop": "is safe to stop",
+}
 
 
 def check_quickly(arguments: Sequence[str]) -> int | None:
@@ -47,13 +52,14 @@ def tls_in_environment() -> bool:
 
 
 def check(host: str, port: int, path: str = "/health/ready", wait_s: float = 0, *, uses_tls: bool = False) -> int:
-    """Returns the exit status. Repeats the check for up to `wait_s` seconds, then prints why it failed."""
+    """Returns the exit status. Repeats the check for up to `wait_s` seconds, and prints the result."""
     deadline = time.monotonic() + wait_s
     while problem := _problem(host, port, path, uses_tls=uses_tls):
         if time.monotonic() >= deadline:
             sys.stderr.write(f"millstream: {problem}\n")
             return UNHEALTHY
         time.sleep(RETRY_S)
+    sys.stdout.write(f"The node at {host_and_port(host, port)} {_SUCCESSES[path]}.\n")
     return HEALTHY
 
 

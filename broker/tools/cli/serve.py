@@ -170,16 +170,16 @@ def started(config: BrokerConfig, node: Node) -> Started:
     )
 
 
-def describe_parsers() -> str:
-    """One line that says which parsers run, and how to get the compiled ones."""
+def describe_speed() -> str:
+    """One line that says whether the compiled modules run, and how to get them."""
     if IS_COMPILED:
-        return "compiled"
+        return "full"
     if os.environ.get(NO_EXTENSIONS):
-        return f"not compiled, because {NO_EXTENSIONS} is set"
+        return f"reduced, because {NO_EXTENSIONS} is set"
     from millstream.broker.platform.installation import this_installation
 
     advice = this_installation().how_to_compile()
-    return f"not compiled, so batches take longer: install a C compiler and Python's headers, then {advice}"
+    return f"reduced, because Millstream is not compiled: install a C compiler and Python's headers, then {advice}"
 
 
 def _print_ready(config: BrokerConfig, started: Started, *, as_json: bool) -> None:
@@ -196,7 +196,7 @@ def _print_ready(config: BrokerConfig, started: Started, *, as_json: bool) -> No
         print(json.dumps(facts), flush=True)
         return
     print(f"Millstream is ready.\n  bootstrap   {bootstrap}\n  data        {directory}\n  durability  {guarantee}")
-    print(f"  parsers     {describe_parsers()}")
+    print(f"  speed       {describe_speed()}")
     in_container = _is_in_network_of_container()
     print(f"  console     {console_text(config, started.console, in_container=in_container)}")
     if started.schema_registry:

@@ -219,7 +219,7 @@ def test_console_with_tls_has_the_certificate_of_the_listener(tmp_path: Path) ->
         assert console.page("/", Host="node-1.example")
         assert console.refusal("/", Authorization="")[0] == 401
         command = [sys.executable, "-m", "millstream", "health", "--port", url.rpartition(":")[2]]
-        assert subprocess.run([*command, "--tls"], check=False).returncode == 0
+        assert subprocess.check_output([*command, "--tls"], text=True).endswith(" serves clients.\n")
         assert subprocess.run(command, check=False, capture_output=True).returncode == 1
 
 

@@ -59,7 +59,7 @@ def test_axis_numbers_are_short() -> None:
     ("records", "failed", "check", "verdict"),
     [
         (9, 0, Verification(acknowledged=9, read_back=9), '"verdict">The check passed: 9 of 9'),
-        (9, 2, Verification(acknowledged=9, read_back=9), "none lost. 2 messages failed."),
+        (9, 2, Verification(acknowledged=9, read_back=9), "none lost. 2 records not acknowledged."),
         (9, 0, Verification(acknowledged=9, lost=1), 'fault">The check failed: 1 record lost.'),
         (9, 0, Verification(acknowledged=9, read_error="interrupted"), 'fault">It is unknown'),
         (9, 0, Verification(unacknowledged=9), "No record was acknowledged"),

@@ -20,13 +20,15 @@ from millstream.broker.tools.bench.cluster import new_client, wait_for_leaders
 from millstream.broker.tools.bench.options import BenchOptions
 from millstream.broker.tools.bench.results import SilentObserver
 from millstream.broker.tools.bench.run import run_benchmark
-from millstream.broker.tools.bench.target import NO_LIMIT, UNKNOWN_DURABILITY, durability_of
+from millstream.broker.tools.bench.target import NO_LIMIT, UNKNOWN_DURABILITY, _settings, durability_of
 from millstream.broker.tools.bench.topic import TopicWishes, topic_for_run
 from millstream.protocol import ApiKey
+from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 
 pytestmark = pytest.mark.slow
 
+DELAY = ["file.delete.delay.ms"]
 SHORT = ["-n", "60", "-c", "3"]
 ENDLESS = ["-d", "10m", "-w", "0s", "-c", "1", "-p", "1"]
 
@@ -74,8 +76,18 @@ def test_result_begins_with_what_was_measured_on_all_brokers(command, client):
     assert rows["Acks"].startswith("acks=all") and "flush=os" in rows["Durability"]
     assert rows["Records"] == "1,024 B, random, not compressed, 1 per request"
     assert re.fullmatch(r"[\d.]+ (µs|ms|s)", rows["Latency p99"])
-    assert list(rows.values()).count("60") == 1
+    assert rows["Completed"] == "60 records" and rows["Rate"].endswith(" records/s")
     assert topics_of(client) == []
+
+
+@pytest.mark.parametrize(("wanted", "delay"), [({}, "0"), ({"file.delete.delay.ms": "5"}, "5")])
+def test_files_of_the_temporary_topic_go_at_once_unless_the_user_sets_a_delay(three_nodes, client, wanted, delay):
+    options = BenchOptions(bootstrap_servers=three_nodes.bootstrap, topic_configs=wanted)
+
+    with topic_for_run(client, options, TopicWishes(), pytest.fail) as chosen:
+        settings = wait_until(lambda: _settings(client, ResourceType.TOPIC, chosen.options.topic, DELAY))
+
+    assert settings == dict.fromkeys(DELAY, delay)
 
 
 def test_json_is_all_of_stdout_and_equals_the_file(command, client, tmp_path):

@@ -202,8 +202,8 @@ def test_progress_lines_in_a_pipe_cover_every_second() -> None:
             progress.on_second(load.seconds[-1])
 
     assert log.getvalue().splitlines() == [
-        "    5/7 s  Rate: 100 msg/s | 0.0 MB/s | p50: 1.00 ms | p99: 1.00 ms | max: 2.00 s | errors: 0",
-        "    7/7 s  Rate: 20 msg/s | 0.0 MB/s | p50: 500 µs | p99: 500 µs | max: 500 µs | errors: 0",
+        "    5/7 s  Rate: 100 records/s | 0.0 MB/s | p50: 1.00 ms | p99: 1.00 ms | max: 2.00 s | errors: 0",
+        "    7/7 s  Rate: 20 records/s | 0.0 MB/s | p50: 500 µs | p99: 500 µs | max: 500 µs | errors: 0",
     ]
 
 
@@ -255,7 +255,7 @@ def test_second_interrupt_aborts_the_run() -> None:
         ({}, "2 connections × 1 in flight"),
         ({"client": "librdkafka", "concurrency": 50}, "50 records in flight"),
         ({"mode": "consume", "consumers": 3, "concurrency": 64}, "3 consumers"),
-        ({"mode": "round-trip", "rate_limit": 5.0}, "2 connections × 1 in flight, 5 msg/s open loop, 1 consumer"),
+        ({"mode": "round-trip", "rate_limit": 5.0}, "2 connections × 1 in flight, 5 records/s open loop, 1 consumer"),
         ({"mode": "metadata", "metadata_step": "create"}, "2 clients, create"),
     ],
     ids=str,
@@ -281,7 +281,7 @@ def test_warning_when_message_count_was_not_reached() -> None:
 
     warnings = [result_of(options, load, None).warnings for load in runs]
 
-    assert "3 messages of --message-count are missing" in warnings[0][0] and not warnings[1]
+    assert "3 records of --message-count are missing" in warnings[0][0] and not warnings[1]
 
 
 @pytest.mark.parametrize("option", ["csv_output", "json_output", "report"])

@@ -18,7 +18,7 @@ from support.processes.raw_client import RawClient
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.tools.cli.app import run
-from millstream.broker.tools.cli.serve import describe_parsers, durability_guarantee
+from millstream.broker.tools.cli.serve import describe_speed, durability_guarantee
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
@@ -45,7 +45,7 @@ def test_serve_prints_address_and_guarantee_and_stops_on_ctrl_c(tmp_path: Path) 
     assert not lines[1].strip().endswith(":0")
     assert lines[2].split() == ["data", directory]
     assert "acknowledged records are on disk" in lines[3]
-    assert lines[4].split(maxsplit=1) == ["parsers", f"{describe_parsers()}\n"]
+    assert lines[4].split(maxsplit=1) == ["speed", f"{describe_speed()}\n"]
     assert lines[5].startswith("  console     off; --set admin.port=9644 turns it on")
     assert process.returncode == 0, errors
     assert "zookeeper.connect" in errors
