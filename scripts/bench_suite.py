@@ -28,7 +28,7 @@ from laboratory.builds import BUILD_HELP, optimisations_of, python_of
 from laboratory.free_memory import warm_free_memory
 from laboratory.noise import exit_unless_on_disk, filesystem_of
 from laboratory.peer import KAFKA_VERSION, java_version, why_no_peer
-from laboratory.performance_page import missing, render
+from laboratory.performance_page import missing, render, why_unpublishable
 from laboratory.scenarios import BY_NAME, COMPARISONS, ON_REQUEST, PUBLISHED, SIDES, Scenario
 from laboratory.suite import Suite
 from millstream.protocol import IS_COMPILED
@@ -87,6 +87,8 @@ def main(
     suite = Suite(sides=sides, rounds=rounds, duration_s=seconds, say=say, baseline=baseline)
     about, has_failed = {**machine(), "rounds": rounds, "duration_s": seconds}, False
     write = write and any(each in PUBLISHED for each in scenarios)
+    if write and (reason := why_unpublishable(about)):
+        sys.exit(f"Nothing is measured: {reason}. To measure without changing the pages, add --no-write.")
     if write and only and results.load(COLLECTED)["about"] not in ({}, about):
         say(f"{COLLECTED} is from another commit, day or options, so this run replaces its results.")
     collected = results.scenarios_of(COLLECTED, about) if write else {}

@@ -12,6 +12,7 @@ from tempfile import TemporaryDirectory
 import typer
 
 ROOT = Path(__file__).resolve().parents[2]
+UNOPTIMISED = "built without optimisations"
 BUILD_HELP = "A commit, an installed checkout, or a Python that has Millstream installed."
 _PYTHON = Path(".venv", "bin", "python")
 
@@ -58,4 +59,4 @@ def optimisations_of(configure_arguments: str, install_schemes: Collection[str])
     # Debian optimises the executable, but reports the arguments of another build: that of the shared library.
     if "deb_system" in install_schemes and "--with-pydebug" not in configure_arguments:
         return "Debian's, built with optimisations"
-    return "built without optimisations"
+    return UNOPTIMISED

@@ -12,6 +12,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from laboratory.builds import UNOPTIMISED
 from laboratory.noise import NOISY_CORES
 from laboratory.results import (
     LATENCIES,
@@ -29,11 +30,13 @@ from millstream.broker.tools.cli.output import counted
 
 Stored = Mapping[str, Any]
 
-# The first rows of the README's table, with their titles there. The loads with the worst rate and p99 follow them.
-_README_LOADS = {
-    "shared": "three nodes, 128 senders that share one librdkafka producer, 256 B, acks=1, linger.ms=0, for 60 s",
-    "shared-linger": "the same with librdkafka's default, linger.ms=5, in short runs",
+# The first rows of the README's table: the titles by load and Kafka's side. The worst rate and p99 follow them.
+_README_ROWS = {
+    ("batches", "kafka-durable"): "one node, 8 partitions × 40 events per request",
+    ("shared-linger", "kafka"): "three nodes, 128 senders, librdkafka with its default `linger.ms`",
+    ("java", "kafka"): "one node, Kafka's Java producer with its defaults",
 }
+_KAFKA_SIDES = {"kafka": "as shipped", "kafka-durable": "with fsync"}
 # A median ratio beyond this factor is reported as a difference, even if a round contradicts it.
 _LARGE_FACTOR = 2
 # The project's targets for three nodes.
@@ -55,6 +58,13 @@ def missing(stored: Stored) -> list[str]:
     return [each.name for each in PUBLISHED if set(each.sides) - {"baseline"} - set(found.get(each.name, ()))]
 
 
+def why_unpublishable(about: Mapping[str, Any]) -> str:
+    """Why figures from this machine would not be those of users. Empty if they may go into the pages."""
+    if UNOPTIMISED in about["python"]:
+        return f"this Python was {UNOPTIMISED}, unlike those of Debian, python.org, conda-forge and uv"
+    return ""
+
+
 def render(page: str, measured: Stored) -> str:
     """`measured` includes the disturbed rounds that the suite has dropped. The tables leave them out."""
     wanted, scenarios = measured["about"]["rounds"], measured["scenarios"]
@@ -65,7 +75,9 @@ def render(page: str, measured: Stored) -> str:
     }
     applications = {**_RATES, **LATENCIES, "cpu_us": "CPU for each", "cores": "CPU of the broker"}
     makers: dict[str, Callable[[Stored], str]] = {
+        "headline": _headline,
         "speed": _speed,
+        "targets": _targets,
         "topics": _topics,
         "machine": _machine,
         "loads": _loads,
@@ -82,23 +94,31 @@ def render(page: str, measured: Stored) -> str:
     return re.sub(pattern, lambda match: match[1] + makers[match[2]](stored) + match[3], page, flags=re.S)
 
 
+def _headline(stored: Stored) -> str:
+    rounds = stored["scenarios"]["shared"]
+    rate, p99 = (_median_text(rounds, "durable", metric) for metric in ("records_per_s", "p99_us"))
+    return f"{rate} with a p99 latency of {p99}"
+
+
 def _speed(stored: Stored) -> str:
     rows, noise = [], ""
-    for name, title in _readme_loads(stored).items():
+    for (name, kafka), title in _readme_rows(stored).items():
         rounds, rate = stored["scenarios"][name], _rate_of(name)
         figures = [
             f"{_median_text(rounds, side, rate)}, p99 {_median_text(rounds, side, 'p99_us')}"
-            for side in ("durable", "kafka")
+            for side in ("durable", kafka)
         ]
-        rates, p99s = (ratios(rounds, "durable", "kafka", metric) for metric in (rate, "p99_us"))
-        rows.append([title, *figures, ratio_text(rates), _verdict(rates, p99s)])
+        rates, p99s = (ratios(rounds, "durable", kafka, metric) for metric in (rate, "p99_us"))
+        rows.append(
+            [title, figures[0], f"{_KAFKA_SIDES[kafka]}: {figures[1]}", ratio_text(rates), _verdict(rates, p99s)]
+        )
         noise += _noise(rounds, f'"{title}"')
-    titles = ["load", "Millstream", "Kafka as shipped", "ratio of rates", "Millstream has"]
-    return f"{_table(titles, rows)}\n{_targets(stored)}\n\n{_measured(stored, _RUN)}{noise}\n"
+    titles = ["load", "Millstream", "Kafka", "ratio of rates", "Millstream has"]
+    return f"{_table(titles, rows)}\n{_measured(stored, _RUN)}{noise}\n"
 
 
-def _readme_loads(stored: Stored) -> dict[str, str]:
-    """The titles by load. The worst loads are chosen among all that have a rate and a p99 for both brokers."""
+def _readme_rows(stored: Stored) -> dict[tuple[str, str], str]:
+    """The worst loads are chosen among all that have a rate and a p99 for both brokers."""
     compared = {
         name: rounds
         for name, rounds in _in_order(stored)
@@ -112,10 +132,10 @@ def _readme_loads(stored: Stored) -> dict[str, str]:
         "rate": min(compared, key=lambda name: median_ratio(name, _rate_of(name))),
         "p99": min(compared, key=lambda name: median_ratio(name, "p99_us")),
     }
-    titles = dict(_README_LOADS)
+    titles = dict(_README_ROWS)
     for name in worst.values():
         figures = " and ".join(figure for figure in worst if worst[figure] == name)
-        titles.setdefault(name, f"the worst {figures}: {BY_NAME[name].title}")
+        titles.setdefault((name, "kafka"), f"the worst {figures}: {BY_NAME[name].title}")
     return titles
 
 
@@ -151,7 +171,7 @@ def _targets(stored: Stored) -> str:
     verdict = f"met {met}, but missed {missed}" if met and missed else "met all three" if met else "missed all three"
     return (
         f"Our targets are {value_text(TARGET_RECORDS_PER_S, 'records_per_s')} with a p99 below "
-        f"{value_text(TARGET_P99_US, 'p99_us')} for the first row, and ten new topics in under "
+        f"{value_text(TARGET_P99_US, 'p99_us')} for `shared`, and ten new topics in under "
         f"{value_text(TARGET_TOPICS_S, 'took_s')}; this run {verdict}."
     )
 

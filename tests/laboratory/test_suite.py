@@ -16,7 +16,7 @@ from laboratory.bare_server import require_stored
 from laboratory.builds import optimisations_of
 from laboratory.free_memory import PIECE_BYTES, warm_free_memory
 from laboratory.noise import NOISY_CORES, needs_another_round, rounds_that_count
-from laboratory.performance_page import missing, render
+from laboratory.performance_page import missing, render, why_unpublishable
 from laboratory.scenarios import BY_NAME, ON_REQUEST, PUBLISHED, SIDES
 from laboratory.suite import COMPILING_CORES_MAX, Suite, warm_up
 from laboratory.turn import require_all_records
@@ -78,8 +78,9 @@ def test_results_keep_earlier_loads_only_if_they_are_from_the_same_run(tmp_path,
         ("'--with-pydebug'", ["deb_system", "venv"], "built without optimisations"),
     ],
 )
-def test_run_says_whether_python_was_built_with_optimisations(arguments, schemes, expected):
+def test_run_is_published_only_if_python_was_built_with_optimisations(arguments, schemes, expected):
     assert optimisations_of(arguments, schemes) == expected
+    assert bool(why_unpublishable({"python": f"3.11.7 ({expected})"})) == ("without" in expected)
 
 
 def test_scenario_is_missing_when_a_side_of_the_page_was_not_measured():
@@ -102,10 +103,10 @@ def test_table_of_the_readme_ends_with_the_loads_that_have_the_worst_rate_and_th
 
     page = table("speed", commits=commits, event=beside_kafka("records_per_s", [(1000, 9e6)]))
 
-    targets, linger, worst_rate, worst_p99 = re.findall(r"^\| (.*) \|$", page, re.MULTILINE)[2:]
-    assert "linger.ms=0" in targets and "linger.ms=5" in linger
+    equal, librdkafka, java, worst_rate, worst_p99 = re.findall(r"^\| (.*) \|$", page, re.MULTILINE)[2:]
+    assert "| with fsync: " in equal and "| as shipped: " in librdkafka and "| as shipped: " in java
     assert worst_rate.startswith(
-        "the worst rate: offset commits | 10 per second, p99 0.5 ms | 1,000 per second, p99 1 ms | 0.01 |"
+        "the worst rate: offset commits | 10 per second, p99 0.5 ms | as shipped: 1,000 per second, p99 1 ms | 0.01 |"
     )
     assert worst_p99.startswith("the worst p99: one event per request")
     assert 'did not become calm during "the worst rate: offset commits"' in page
@@ -130,7 +131,7 @@ def test_table_of_the_readme_has_one_row_for_a_load_that_is_the_worst_in_both():
 def test_readme_judges_the_p99_as_well_as_the_rate(ours, verdict):
     page = table("speed", **{"shared-linger": beside_kafka("records_per_s", ours)})
 
-    assert re.search(r"linger.ms=5.* \| (.*) \|", page)[1] == verdict
+    assert re.search(r"librdkafka.* \| (.*) \|", page)[1] == verdict
 
 
 @pytest.mark.parametrize(
@@ -142,13 +143,13 @@ def test_readme_judges_the_p99_as_well_as_the_rate(ours, verdict):
         (14_999, 10_000, 0.5, "missed all three"),
     ],
 )
-def test_readme_says_which_targets_the_run_has_met(records_per_s, p99_us, took_s, verdict):
+def test_page_says_which_targets_the_run_has_met(records_per_s, p99_us, took_s, verdict):
     turns = [{"records_per_s": records_per_s, "p99_us": p99_us, "others_cores": 0.0}]
     shared = dict.fromkeys(("durable", "kafka"), turns)
 
-    page = table("speed", shared=shared, topics=rounds_of("took_s", durable=[took_s], kafka=[1.0]))
+    page = table("targets", shared=shared, topics=rounds_of("took_s", durable=[took_s], kafka=[1.0]))
 
-    assert f"; this run {verdict}.\n" in page
+    assert f"; this run {verdict}." in page
 
 
 def test_table_of_applications_counts_less_cpu_time_as_better():
