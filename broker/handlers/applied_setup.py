@@ -49,7 +49,7 @@ async def handle(services: Services, context: RequestContext, request: AppliedSe
     if not proposals.image.applied_setups.salt:
         proposals.submit([SetupSaltRecord(services.controller.make_uuid())])
     stored = proposals.image.applied_setups
-    records = decide_applied(stored, applied)
+    records = decide_applied(stored, applied, context.session.principal)
     if request.node_id >= 0:
         records += decide_node_file(stored, request.node_id, entries)
     for record in records:

@@ -23,10 +23,12 @@ Entries = Mapping[bytes, bytes]
 
 @dataclass(frozen=True, slots=True)
 class AppliedSetups:
-    """`salt` is that of the values' digests, and empty until the first set-up. `latest` has its oldest entry first."""
+    """`salt` is that of the values' digests, and empty until the first set-up. `latest` has the entries of each
+    sender from the oldest to the newest. `senders` has their principals by key."""
 
     salt: bytes = b""
     latest: Entries = field(default_factory=dict, repr=False)
+    senders: Mapping[bytes, str] = field(default_factory=dict, repr=False)
     of_nodes: Mapping[int, Entries] = field(default_factory=dict, repr=False)
 
     def has(self, node_id: int, key: bytes, value: bytes) -> bool:
@@ -41,15 +43,28 @@ class AppliedSetups:
         for key in (*record.removed, *record.entries):
             entries.pop(key, None)
         entries |= record.entries
-        if record.node_id is None:
-            return replace(self, latest=entries)
-        return replace(self, of_nodes={**self.of_nodes, record.node_id: entries})
+        if record.node_id is not None:
+            return replace(self, of_nodes={**self.of_nodes, record.node_id: entries})
+        senders = {**self.senders, **dict.fromkeys(record.entries, record.sender)}
+        for key in record.removed:
+            senders.pop(key, None)
+        return replace(self, latest=entries, senders=senders)
+
+    def without_node(self, node_id: int) -> AppliedSetups:
+        """For an unregistered node. The keys that only its file has stay applied, as the oldest entries."""
+        others = {each: entries for each, entries in self.of_nodes.items() if each != node_id}
+        own = {key: value for key, value in self.of_nodes.get(node_id, {}).items() if key not in self.latest}
+        senders = {**self.senders, **dict.fromkeys(own, "")}
+        return replace(self, latest={**own, **self.latest}, senders=senders, of_nodes=others)
 
     def records(self) -> list[SetupSaltRecord | AppliedEntriesRecord]:
         """For a snapshot."""
-        owned: list[tuple[int | None, Entries]] = [(None, self.latest), *self.of_nodes.items()]
-        entries = [AppliedEntriesRecord(node_id, dict(each)) for node_id, each in owned]
-        return [SetupSaltRecord(self.salt), *entries] if self.salt else []
+        by_sender: dict[str, dict[bytes, bytes]] = {}
+        for key, value in self.latest.items():
+            by_sender.setdefault(self.senders[key], {})[key] = value
+        latest = [AppliedEntriesRecord(None, each, sender=sender) for sender, each in by_sender.items()]
+        of_nodes = [AppliedEntriesRecord(node_id, dict(each)) for node_id, each in self.of_nodes.items()]
+        return [SetupSaltRecord(self.salt), *latest, *of_nodes] if self.salt else []
 
 
 def key_digest(key: Sequence[str]) -> bytes:

@@ -202,6 +202,7 @@ class MetadataDelta:
         assert self._brokers[record.node_id].broker_epoch == record.broker_epoch
         self._brokers = {node_id: b for node_id, b in self._brokers.items() if node_id != record.node_id}
         self.changed_broker_ids.add(record.node_id)
+        self._applied_setups = self._applied_setups.without_node(record.node_id)
 
     def _remove_topic(self, record: kinds.RemoveTopicRecord) -> None:
         name = self._topics.remove(record.topic_id)

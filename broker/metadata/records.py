@@ -339,6 +339,8 @@ class AppliedEntriesRecord(_Record, frozen=True, tag="applied_entries"):
     node_id: int | None
     entries: dict[bytes, bytes]
     removed: list[bytes] = []
+    # The principal that has applied `entries`.
+    sender: str = ""
 
     def __repr__(self) -> str:
         return f"AppliedEntriesRecord(node_id={self.node_id})"

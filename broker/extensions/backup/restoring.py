@@ -371,7 +371,8 @@ def with_replicas_on(nodes: list[int], cluster_id: str, image: MetadataImage) ->
     delta.replay_all(_end_mirrors(image))
     if has_used_tiering(image):
         delta.replay_all(new_owner_records(image, cluster_id.encode()))
-    return delta.complete(image.metadata_offset)
+    # A node's start must still know what the former nodes' set-up files had.
+    return replace(delta.complete(image.metadata_offset), applied_setups=image.applied_setups)
 
 
 def _end_mirrors(image: MetadataImage) -> list[MetadataRecord]:

@@ -1,7 +1,5 @@
 """`apply` and a node's start note in the cluster what they have applied, so that no start undoes a later change."""
 
-from dataclasses import replace
-
 import pytest
 from support.mirrors import connected
 from support.processes.broker_process import BrokerProcess
@@ -9,10 +7,13 @@ from support.processes.former_version import commit_of, former_version
 from support.thread_node import ThreadNode, controller_and_brokers
 
 from millstream.broker.client.users import describe_users
-from millstream.broker.controller.applied_setups import ENTRIES_MAX, decide_applied
+from millstream.broker.controller import applied_setups
+from millstream.broker.controller.applied_setups import decide_applied
+from millstream.broker.extensions.backup.restoring import with_replicas_on
 from millstream.broker.extensions.setup.applied_setup import FILE_NAME
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta, decode_snapshot, encode_snapshot
 from millstream.broker.metadata.applied_setups import AppliedSetups, key_digest
+from millstream.broker.metadata.records import AppliedEntriesRecord, UnregisterBrokerRecord
 from millstream.broker.tools.cli.app import run
 
 ORDERS = "topics: {orders: {settings: {segment.ms: %d}}}\n"
@@ -98,14 +99,48 @@ def test_snapshot_has_the_digests_and_no_password(node, apply):
     assert b"of-intern" not in snapshot
 
 
-def test_cluster_forgets_its_oldest_entries_only_at_the_limit():
-    full = AppliedSetups(b"salt", {b"%d" % each: b"old" for each in range(ENTRIES_MAX)})
+def applied(stored, sender, names, value=b"old"):
+    for record in decide_applied(stored, {name.encode(): value for name in names}, sender):
+        stored = stored.after(record)
+    return stored
 
-    [changed] = decide_applied(full, {b"5": b"new"})
-    [added] = decide_applied(full, {b"0": b"old", b"other": b"new"})
 
-    assert (changed.removed, added.removed) == ([], [b"1"])
-    assert decide_applied(replace(full, latest={b"0": b"old"}), {b"other": b"new"})[0].removed == []
+def names_in(stored):
+    return b"".join(sorted(stored.latest)).decode()
+
+
+def test_cluster_forgets_its_oldest_entries_only_at_the_limit(monkeypatch):
+    monkeypatch.setattr(applied_setups, "ENTRIES_MAX", 4)
+    full = applied(AppliedSetups(b"salt"), "User:admin", "abcd")
+
+    assert names_in(applied(full, "User:admin", "c", b"new")) == "abcd"
+    assert names_in(applied(full, "User:admin", "ae")) == "acde"
+
+
+@pytest.mark.parametrize("requests", [["uvwxyz"], "uvwxyz", ["uv", "wxyz"]], ids=str)
+def test_user_with_many_entries_displaces_only_its_own(monkeypatch, requests):
+    monkeypatch.setattr(applied_setups, "ENTRIES_MAX", 6)
+    stored = applied(AppliedSetups(b"salt"), "User:admin", "ab")
+
+    for names in requests:
+        stored = applied(stored, "User:eve", names)
+
+    assert names_in(stored) == "abwxyz"
+    assert names_in(applied(stored, "User:admin", "c")) == "abcxyz"
+    assert stored.senders.keys() == stored.latest.keys()
+
+
+def test_file_of_an_unregistered_node_is_forgotten_but_not_applied_again(node):
+    image = node.services.metadata.image
+    [broker] = image.brokers.values()
+    delta = MetadataDelta(image)
+
+    delta.replay(AppliedEntriesRecord(broker.node_id, {b"only here": b"value"}))
+    delta.replay(UnregisterBrokerRecord(broker.node_id, broker.broker_epoch))
+
+    after = delta.complete(1).applied_setups
+    assert (after.of_nodes, after.latest) == ({}, {b"only here": b"value", **image.applied_setups.latest})
+    assert with_replicas_on([7], "clone", image).applied_setups == image.applied_setups
 
 
 @pytest.mark.slow
