@@ -47,11 +47,13 @@ def write_once(
     records: Mapping[int, RecordList],
     written: Mapping[int, int],
     message_bytes_max: int,
+    batch_ends: Mapping[int, int] = {},
 ) -> bool:
     """Write the records of each partition that are not written yet. Returns whether any were sent.
 
     `written` says how many records of each partition to skip, because they are already in the log. Each leader gets one
-    request at a time for several partitions, with up to a megabyte per partition."""
+    request at a time for several partitions, with up to a megabyte per partition. A batch also ends after as many
+    records of its partition as `batch_ends` says."""
     counts = {index: written.get(index, 0) for index in records}
     batch_bytes = int(min(message_bytes_max, BATCH_BYTES_MAX) * BATCH_FILL) - RECORD_BATCH_HEADER_SIZE
     has_sent = False
@@ -59,6 +61,8 @@ def write_once(
         batches, size_bytes = {}, 0
         for index in unfinished:
             batches[index] = next_batch(records[index], counts[index], batch_bytes)
+            if (room := batch_ends.get(index, 0) - counts[index]) > 0:
+                del batches[index][room:]
             size_bytes += sum(map(size_of, batches[index]))
             if size_bytes >= IN_FLIGHT_BYTES_MAX:
                 break

@@ -11,9 +11,6 @@ The first of these gives the partition count of an export:
 3. a partition that the target lacks, or many keys that all fit a usual partitioner, but only with another count
 
 Otherwise it counts as the same, so the copy of a topic whose producers choose partitions is exact.
-
-The source can have a key in two partitions, which an export lists in any order. If they merge in a compacted topic, a
-record is left out that would replace a newer one from the other partition.
 """
 
 from __future__ import annotations
@@ -23,7 +20,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Container
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cache, cached_property
+from functools import cached_property
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -31,6 +28,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.new_records import NewRecords
 from millstream.broker.client.producer import Producer
+from millstream.broker.operations.merged_keys import MergedKeys
 from millstream.broker.operations.old_records import TopicRetentionCheck
 from millstream.broker.operations.partitioners import Partitioner, Sample, TopicKeys, compacts, proof_of
 from millstream.protocol import KafkaError
@@ -39,9 +37,6 @@ from millstream.protocol import KafkaError
 EXPORT_KEYS_MAX = 400
 # Chosen partitions must look like those of another count only once in so many times.
 OTHER_COUNT_ODDS_MIN = 1_000_000
-# The memory for the newest timestamps of merged keys, and what each needs beside its key. Further keys are not checked.
-MERGED_BYTES_MAX, MERGED_ENTRY_BYTES = 256 * 1024 * 1024, 200
-SUPERSEDED = "older records of keys with two partitions are left out, so that compaction keeps the newest ones"
 MOVED = "the records are from a topic with another number of partitions, so the keys have chosen the partitions"
 
 
@@ -54,7 +49,7 @@ class Origin(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Wish:
-    """`keeps_partitions` turns the rule for exports off. `note` gets a sentence if that rule moves keys.
+    """`keeps_partitions` turns the rule for exports off. `note` gets a sentence if that rule changes records.
 
     `unreadable` are topics whose keys the user is known to have no permission for. `is_compacted` describes a topic
     that no client can ask about."""
@@ -78,7 +73,7 @@ class Placement:
         self._exported: Sample = set()
         self._examined_count = 0
         self._moves_with: Partitioner | None = None
-        self._merge = _Merge(wish.note)
+        self._merge = MergedKeys(wish.note)
 
     def place(self, records: NewRecords) -> NewRecords:
         """Set `origin` before, if the records are exported. Raises UnknownPartition."""
@@ -155,38 +150,6 @@ class Placement:
         if self._client is None or topic in self._wish.unreadable:
             return None
         return TopicKeys(self._client, topic, partition_count)
-
-
-class _Merge:
-    """The source partition and the timestamp of each key's last record."""
-
-    def __init__(self, note: Callable[[str], None]) -> None:
-        self._note = cache(note)
-        self._last: dict[bytes, tuple[int | None, int]] = {}
-        self._size_bytes = self._number = 0
-
-    def without_superseded(self, records: NewRecords) -> NewRecords:
-        if not records.numbers:
-            return records
-        if records.numbers[0] <= self._number:  # a file is read again after its trial
-            self._last, self._size_bytes = {}, 0
-        self._number = records.numbers[-1]
-        if all(are_kept := list(map(self._keeps, records.keys, records.partitions, records.timestamps))):
-            return records
-        self._note(SUPERSEDED)
-        return records.where(are_kept)
-
-    def _keeps(self, key: bytes | None, partition: int | None, timestamp: int | None) -> bool:
-        if key is None or timestamp is None or timestamp < 0:
-            return True
-        if (last := self._last.get(key)) is None:
-            self._size_bytes += len(key) + MERGED_ENTRY_BYTES
-            if self._size_bytes > MERGED_BYTES_MAX:
-                return True
-        elif partition != last[0] and timestamp < last[1]:
-            return False
-        self._last[key] = partition, timestamp
-        return True
 
 
 class Import(Producer):

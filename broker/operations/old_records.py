@@ -69,9 +69,14 @@ class RetentionCheck:
     def is_old(self, timestamp: int | None) -> bool:
         return timestamp is not None and 0 <= timestamp < self._kept_from_ms
 
+    @property
+    def is_passed(self) -> bool:
+        """Whether all records stay, whatever follows."""
+        return self._only in self._safe or len(self._safe) >= self._count
+
     def add(self, records: NewRecords) -> None:
         """Raises TooOld."""
-        if self._only in self._safe or len(self._safe) >= self._count:
+        if self.is_passed:
             return
         oldest = min((each for each in records.timestamps if each is not None), default=None)
         if self._waiting or (oldest is not None and oldest < self._kept_from_ms):

@@ -74,8 +74,9 @@ class FirstRecords:
         by_partition: defaultdict[int, PackedRecords] = defaultdict(PackedRecords)
         records = self._read(topic.name, topic.records, state, by_partition)
         records.check()
+        bytes_max = message_bytes_max(state.settings)
         producer_id = _producer_id(records) ^ secrets.randbits(_DIGEST_BITS)
-        write_once(self._client, topic.name, producer_id, by_partition, {}, message_bytes_max(state.settings))
+        write_once(self._client, topic.name, producer_id, by_partition, {}, bytes_max, records.batch_ends)
 
     def _read(
         self, topic: str, file: RecordsFile, state: TopicState, into: defaultdict[int, PackedRecords] | None = None
@@ -96,8 +97,8 @@ class FirstRecords:
         written = self._written(Plan(), topic, records, state)
         if written is None:
             return False
-        bytes_max = message_bytes_max(state.settings)
-        return write_once(self._client, topic.name, _producer_id(records), by_partition, written, bytes_max)
+        producer_id, bytes_max = _producer_id(records), message_bytes_max(state.settings)
+        return write_once(self._client, topic.name, producer_id, by_partition, written, bytes_max, records.batch_ends)
 
     def _written(self, plan: Plan, topic: Topic, records: FileSummary, state: TopicState) -> Mapping[int, int] | None:
         """How many of the file's records each partition has already got. None if the topic began with other records."""

@@ -47,13 +47,15 @@ class FileSummary:
 
     `counts` has their number for each partition. `digest` is a hash of the lines and their partitions.
     `refusal` is for the first record that the topic would refuse or delete, or that would be stored as a wrong value.
-    It only counts while records are missing, so that a node whose topic is filled still starts."""
+    It only counts while records are missing, so that a node whose topic is filled still starts.
+    `batch_ends` has, by partition, the number of records after which `RetentionCheck` needs a batch to end."""
 
     path: str
     counts: Mapping[int, int]
     digest: bytes
     refusal: SetupError | None
     warnings: Sequence[str]
+    batch_ends: Mapping[int, int]
 
     @property
     def count(self) -> int:
@@ -128,6 +130,10 @@ def read_records(
     rules, retention = _TopicRules(settings, now_ms), RetentionCheck(settings, partitions)
     warnings: list[str] = []
     wrong: list[InvalidLine] = []
+    batch_ends: dict[int, int] = {}
+
+    def note(sentence: str) -> None:
+        warnings.append(f"{file.path}: {sentence}")
 
     def refuse(error: InvalidLine) -> None:
         wrong[:] = [min([*wrong, error], key=lambda each: each.number)]
@@ -139,7 +145,7 @@ def read_records(
         except TooOld as error:
             refuse(InvalidLine(error.number, str(error)))
 
-    for lines, records in _parsed(file, encoders, partitions, warnings.append, refuse, compacts=is_compacted(settings)):
+    for lines, records in _parsed(file, encoders, partitions, warnings.append, refuse, note, is_compacted(settings)):
         placed = []
         texts = dict(zip(lines.numbers, lines.texts, strict=True))
         for number, key, value, headers, partition, timestamp in zip(*records, strict=True):
@@ -158,10 +164,13 @@ def read_records(
             size_bytes += len(texts[number])
         with refusing_old():
             retention.add(records._replace(partitions=placed))
+        while retention.batch_ends:
+            number, index = retention.batch_ends.pop()
+            batch_ends[index] = counts[index] - placed[records.numbers.index(number) + 1 :].count(index)
     with refusing_old():
         retention.end()
     refusal = file.refusal or (SetupError(Place(file.path, wrong[0].number), str(wrong[0])) if wrong else None)
-    return FileSummary(file.path, counts, digest.digest(), refusal, warnings)
+    return FileSummary(file.path, counts, digest.digest(), refusal, warnings, batch_ends)
 
 
 def check_lines(file: RecordsFile, encoders: Encoders, partitions: int) -> list[str]:
@@ -178,7 +187,7 @@ def _parsed(
     partitions: int,
     warn: Callable[[str], None],
     refuse: Callable[[InvalidLine], None],
-    *,
+    note: Callable[[str], None] = lambda sentence: None,
     compacts: bool = False,
 ) -> Iterator[tuple[Lines, NewRecords]]:
     """Yield each block of the file with its records."""
@@ -186,7 +195,7 @@ def _parsed(
     reporter = Reporter(
         lambda number, text: warn(f"{Place(file.path, number)}: {text}"), refuse, escape, _SCHEMA_ADVICE
     )
-    placement = Placement(partitions, Wish(file.partitioner, file.is_as_written, is_compacted=compacts))
+    placement = Placement(partitions, Wish(file.partitioner, file.is_as_written, note, is_compacted=compacts))
     parse = placing(file.format.parser(reporter, encoders, ValueRules(file.key_separator)), placement)
     is_json, has_schema = file.format is InputFormat.JSON, encoders.value is not None
     checks = LineChecks(

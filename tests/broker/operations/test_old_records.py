@@ -1,6 +1,7 @@
 """An import is refused if retention would delete its records at once. One that is accepted keeps them all."""
 
 import json
+import math
 import random
 import sys
 from urllib.error import HTTPError
@@ -12,6 +13,9 @@ from support.thread_node import NOW_MS, ThreadNode
 
 from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.client.offsets import offset_ranges
+from millstream.broker.client.producer import Producer
+from millstream.broker.extensions.mirrors.settings import parse_settings
+from millstream.broker.extensions.mirrors.verify.late_records import LateRecords
 from millstream.broker.operations.old_records import HELD_BYTES_MAX, RetentionCheck, TooOld
 from millstream.broker.tools.cli.app import run
 
@@ -89,6 +93,41 @@ def test_copy_in_several_batches_keeps_its_oldest_segment(node, topic, imported,
     node.create(topic)
 
     assert imported(front_end, evenly(13.5, count), "v" * 1000) == count
+
+
+def behind_a_gap(count):
+    """Only the one record in the middle can keep the old ones. A batch with later ones would begin the next segment."""
+    return [13.5] * count + [6.9] + [0] * 50
+
+
+@pytest.mark.parametrize("front_end", ["input", "file", "seed"])
+def test_batch_ends_at_the_record_that_keeps_the_old_ones(node, topic, imported, front_end):
+    node.create(topic, partitions=2)
+    records = [(days, at) for days in behind_a_gap(1000) for at in (0, 1)]
+
+    assert imported(front_end, records, "v" * 1000) == len(records)
+
+
+@pytest.mark.parametrize(
+    ("ages", "is_kept"),
+    [(behind_a_gap(60), True), (behind_a_gap(500), True), ([13.5] * 60 + [0], False), ([13.5, 0], True)],
+    ids=["two batches", "two fetches", "too far apart", "one batch"],
+)
+def test_late_records_of_a_mirror_are_all_kept_or_refused(node, topic, ages, is_kept):
+    node.create(topic, configs={"retention.ms": "-1"})
+    node.create(copy := f"copy.{topic}")
+    producer = Producer(node.client, topic)
+    for days in ages:
+        producer.add(None, bytes(10_000), [], timestamp=NOW_MS - int(days * DAY_MS))
+    producer.flush()
+    settings = parse_settings({"bootstrap.servers": node.bootstrap, "mirror.topic.prefix": "copy."})
+
+    outcome = LateRecords(settings, {(copy, 0): 0}, node.client, node.client).append(topic, math.inf, accept_loss=False)
+    node.wait_for_marker(copy)
+    node.apply_retention()
+
+    assert (outcome.appended, len(outcome.refusals)) == ((len(ages), 0) if is_kept else (0, 1))
+    assert node.start_offset(copy) == 0
 
 
 def test_old_records_are_accepted_behind_a_newer_one_of_the_topic(node, topic, imported):

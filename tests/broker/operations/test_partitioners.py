@@ -8,6 +8,7 @@ from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.topics import add_partitions, create_topic
+from millstream.broker.operations import merged_keys
 from millstream.broker.operations.imports import Import, Origin, Placement, Wish
 from millstream.broker.operations.partitioners import SAMPLE_OFFSETS, Partitioner, UnknownPartition, proof_of
 
@@ -194,3 +195,15 @@ def test_trial_of_a_file_leaves_out_no_record_that_is_in_order():
     placement.origin = Origin("source", 2)
 
     assert placement.place(export).values == placement.place(export).values == [b"old", b"new"]
+
+
+@pytest.mark.parametrize("keys_in_memory", [0, 2, 10])
+def test_newest_value_of_a_merged_key_stays_however_many_keys_there_are(monkeypatch, keys_in_memory):
+    monkeypatch.setattr(merged_keys, "MEMORY_BYTES_MAX", keys_in_memory * (1 + merged_keys.ENTRY_BYTES))
+    keys, steps = [b"a", b"b", b"c", b"d"], [(0, 9), (0, 5), (1, 4), (1, 6), (0, 5)]
+    rows = [(key, None, (), partition, time_ms) for partition, time_ms in steps for key in keys]
+    export = NewRecords.of(NewRecord(number, *row) for number, row in enumerate(rows, 1))
+    merged = merged_keys.MergedKeys(lambda sentence: None)
+
+    for _ in ("trial", "import"):
+        assert merged.without_superseded(export).timestamps == [time_ms for time_ms in (9, 5, 6) for _ in keys]

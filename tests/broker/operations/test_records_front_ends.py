@@ -49,7 +49,7 @@ class FrontEnds:
 
     def seed(self, topic, lines):
         records = {"file": self.file(lines), "format": "json"}
-        self.command("apply", self.file(json.dumps({"topics": {topic: {"records": records}}}), "setup.yaml"))
+        return self.command("apply", self.file(json.dumps({"topics": {topic: {"records": records}}}), "setup.yaml"))
 
 
 @pytest.fixture
@@ -154,9 +154,11 @@ def test_older_record_of_a_split_key_does_not_replace_the_newer_one(node, ends, 
         for value, (key, at, time_ms) in zip("abcdefg", rows, strict=True)
     ]
 
-    IMPORT[front_end](ends, topic, "\n".join(lines))
+    said = IMPORT[front_end](ends, topic, "\n".join(lines))
 
     assert b"".join(sorted(each.value for each in ends.cluster.records(topic))) == kept.encode()
+    if not front_end.startswith("console"):
+        assert ("are left out" in said.err) == (len(kept) < len(rows))
 
 
 @pytest.mark.parametrize("front_end", ["command", "console"])

@@ -13,8 +13,10 @@ from __future__ import annotations
 
 import re
 import time
+from bisect import bisect_right
 from collections.abc import Iterator, Mapping
 from functools import cached_property, partial
+from itertools import islice
 from typing import NamedTuple
 
 import msgspec
@@ -122,17 +124,19 @@ class LateRecords:
                 outcome.refusals.append(f"{tail.source}: {OVERWRITES}")
                 continue
             try:
-                for records, position in self._read(tail) if accept_loss else self._within_retention(tail):
-                    written, refusal = self._append(producer, tail, records, position)
-                    outcome.appended += written
-                    if refusal:
-                        outcome.refusals.append(f"{tail.source}: {refusal}")
-                        break
-                    if time.monotonic() > until_s:
-                        outcome.has_more = True
-                        return outcome
+                deciding = -1 if accept_loss else self._deciding_offset(tail)
             except TooOld:
                 outcome.refusals.append(f"{tail.source}: {EXPIRED.format(tail.target[0])}")
+                continue
+            for records, position in self._read(tail):
+                written, refusal = self._append(producer, tail, records, position, deciding)
+                outcome.appended += written
+                if refusal:
+                    outcome.refusals.append(f"{tail.source}: {refusal}")
+                    break
+                if position > deciding and time.monotonic() > until_s:
+                    outcome.has_more = True
+                    return outcome
         return outcome
 
     def _may_overwrite(self, tail: Tail, own_producer_id: int) -> bool:
@@ -149,28 +153,38 @@ class LateRecords:
         has_newer = any(records for _, records in consume(self._own, newer))
         return has_newer and any(records for records, _ in self._read(tail))
 
-    def _within_retention(self, tail: Tail) -> Iterator[tuple[list[Record], int]]:
-        """`_read` for records that retention keeps here. Raises TooOld."""
-
-        def as_new(records: list[Record]) -> NewRecords:
-            return NewRecords.of(NewRecord(it.offset, it.key, it.value, timestamp=it.timestamp) for it in records)
-
+    def _deciding_offset(self, tail: Tail) -> int:
+        """The late record that must share a segment with the expired ones before it, or -1. Raises TooOld."""
         topic, index = tail.target
-        check = TopicRetentionCheck(self._own, topic, index + 1, index)
-        return (block for block, _ in check.passed((each, as_new(each[0])) for each in self._read(tail)))
+        check, limit = TopicRetentionCheck(self._own, topic, index + 1, index), self._batch_limit(topic)
+        for records, _ in self._read(tail):
+            rows = (NewRecord(it.offset, it.key, it.value, timestamp=it.timestamp) for it in records)
+            for batch in batches_of(records, limit):
+                check.add(NewRecords.of(islice(rows, batch.count)))
+            if check.is_passed:
+                break
+        check.end()
+        return check.batch_ends[0][0] if check.batch_ends else -1
+
+    def _batch_limit(self, topic: str) -> int:
+        return int(describe_topics_configs(self._own, [topic], keys=[BATCH_LIMIT])[topic][BATCH_LIMIT].value or 0)
 
     def _append(
-        self, producer: TransactionalProducer, tail: Tail, records: list[Record], position: int
+        self, producer: TransactionalProducer, tail: Tail, records: list[Record], position: int, deciding: int
     ) -> tuple[int, str]:
-        """Append late records in one transaction. Returns how many it has appended, and why the others were refused."""
-        topic, count, refusal = tail.target[0], 0, ""
-        limit = describe_topics_configs(self._own, [topic], keys=[BATCH_LIMIT])[topic][BATCH_LIMIT].value
-        for batch in batches_of(records, int(limit or 0)):
+        """Append late records, and commit. Returns how many it has appended, and why the others were refused.
+
+        A batch ends at the `deciding` offset. No transaction ends before it, because a marker could begin a segment."""
+        count, refusal, limit = 0, "", self._batch_limit(tail.target[0])
+        cut = bisect_right(records, deciding, key=lambda each: each.offset)
+        for batch in (*batches_of(records[:cut], limit), *batches_of(records[cut:], limit)):
             if refused := producer.write({tail.target: batch.encode}).refused:
                 position = batch.sources[0][0]
                 refusal = f"the record at offset {position} is refused here: {refused[tail.target]}"
                 break
             count += batch.count
+        if position <= deciding and not refusal:
+            return count, refusal
         entry = Record(0, time.time_ns() // 1_000_000, self._key(tail.target), b"%d" % position)
         for error in producer.write({PROGRESS: partial(encode_records, [entry])}).refused.values():
             raise error
