@@ -75,13 +75,18 @@ def queue_request(group: str) -> DescribeShareGroupOffsetsRequest:
     )
 
 
-def read_queue(response: DescribeShareGroupOffsetsResponse) -> Queue:
-    """Parse the response to `queue_request`. Raises KafkaError."""
+def read_queue(response: DescribeShareGroupOffsetsResponse, failed: set[TopicPartition] | None = None) -> Queue:
+    """Parse the response to `queue_request`. Raises KafkaError.
+
+    `failed` receives the partitions that have an error. Without it, the first error is raised."""
     [described] = response.groups
     check(described.error_code, described.error_message, about=f"share group {described.group_id}")
     found = {}
     for topic in described.topics:
         for each in topic.partitions:
+            if each.error_code and failed is not None:
+                failed.add((topic.topic_name, each.partition_index))
+                continue
             check(each.error_code, each.error_message, about=f"{topic.topic_name}-{each.partition_index}")
             found[topic.topic_name, each.partition_index] = _offset(each)
     return Queue(is_paused(response), found)
@@ -112,9 +117,11 @@ def _offset(partition: DescribeShareGroupOffsetsResponsePartition) -> ShareOffse
     )
 
 
-def describe_queue(client: Client, group: str) -> Queue:
+def describe_queue(client: Client, group: str, failed: set[TopicPartition] | None = None) -> Queue:
     request = queue_request(group)
-    return client.retry(lambda: read_queue(client.coordinator(group).send(request, DescribeShareGroupOffsetsResponse)))
+    return client.retry(
+        lambda: read_queue(client.coordinator(group).send(request, DescribeShareGroupOffsetsResponse), failed)
+    )
 
 
 def share_offsets(client: Client, group: str) -> dict[TopicPartition, ShareOffset]:

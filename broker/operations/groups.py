@@ -23,9 +23,9 @@ from millstream.broker.client.groups import (
     remove_members,
 )
 from millstream.broker.client.offsets import commit_offsets, committed_in_full, end_offsets, first_offsets, offsets_at
-from millstream.broker.client.share_groups import forget_topics, set_start_offsets, share_offsets
-from millstream.broker.operations.dead_letters import redriven_queue
+from millstream.broker.client.share_groups import describe_queue, forget_topics, set_start_offsets
 from millstream.broker.operations.plan import Plan
+from millstream.broker.operations.redrive_progress import redriven_queue
 from millstream.broker.text.printing import count_text
 from millstream.broker.text.topic_names import name_some
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
@@ -278,7 +278,7 @@ def reset_obstacle(group: GroupDescription | None) -> str:
 
 def plan_deletion(client: Client, group: str, topics: Mapping[str, list[int] | None] | None = None) -> Deletion:
     """Delete a group, or only its offsets in `topics`. There, None stands for all partitions of a topic."""
-    present, partitions = _progress(client, group), None
+    present, partitions = _progress(client, group, failed=set()), None
     if topics is None:
         if present.description and present.description.members:
             raise KafkaError(ErrorCode.NON_EMPTY_GROUP, f"group {group} has members: stop them first")
@@ -311,10 +311,10 @@ def plan_deletion(client: Client, group: str, topics: Mapping[str, list[int] | N
 
 
 def _lags(client: Client, present: _Progress, partitions: Iterable[TopicPartition]) -> list[int | None]:
-    """None for a partition whose leader does not answer, which must not prevent a deletion."""
-    started = [one for one in partitions if one in present.offsets]
+    """None for a partition that answers with an error or not at all, which must not prevent a deletion."""
+    started = [one for one in partitions if one in present.offsets or one not in present.lags]
     if present.is_shared:
-        return [present.lags[one] for one in started]
+        return [present.lags.get(one) for one in started]
     lags: dict[TopicPartition, int] = {}
     with suppress(ClientError, KafkaError):
         led = client.with_leader(started)
@@ -330,10 +330,12 @@ def plan_member_removal(client: Client, group: str, client_id: str | None = None
     return MemberRemoval(title=f"Remove {count_text(len(members), 'member')} of {group}", group=group, members=members)
 
 
-def _progress(client: Client, group: str, *, share: bool = False) -> _Progress:
+def _progress(
+    client: Client, group: str, *, share: bool = False, failed: set[TopicPartition] | None = None
+) -> _Progress:
     description = find_group(client, group)
     if share or (description and description.protocol_type == SHARE_PROTOCOL):
-        return _queue_progress(client, group, description)
+        return _queue_progress(client, group, description, failed)
     committed = committed_in_full(client, group)
     found = _Progress(description, False, {one: each.offset for one, each in committed.items()}, sorted(committed))
     if queue := redriven_queue(group, [each.metadata for each in committed.values()]):
@@ -342,7 +344,11 @@ def _progress(client: Client, group: str, *, share: bool = False) -> _Progress:
     return found
 
 
-def _queue_progress(client: Client, group: str, description: GroupDescription | None) -> _Progress:
-    found = share_offsets(client, group)
+def _queue_progress(
+    client: Client, group: str, description: GroupDescription | None, failed: set[TopicPartition] | None = None
+) -> _Progress:
+    """With `failed`, a partition may have an error. It then has neither an offset nor a lag."""
+    found = describe_queue(client, group, failed).partitions
     starts = {one: each.start for one, each in found.items() if each.start is not None}
-    return _Progress(description, True, starts, sorted(found), {one: each.lag for one, each in found.items()})
+    lags = {one: each.lag for one, each in found.items()}
+    return _Progress(description, True, starts, sorted({*found, *(failed or ())}), lags)

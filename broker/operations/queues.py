@@ -1,4 +1,4 @@
-"""Pauses and resumes a share group. `dead_letters.py` redrives its failed jobs, and `groups.py` resets it."""
+"""Pauses and resumes a share group. `redrives.py` redrives its failed jobs, and `groups.py` resets it."""
 
 from __future__ import annotations
 

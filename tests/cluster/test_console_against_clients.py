@@ -23,7 +23,7 @@ from millstream.broker.client.producer import Producer
 from millstream.broker.client.records import delete_records
 from millstream.broker.client.share_groups import set_start_offsets
 from millstream.broker.client.transactions import list_transactions
-from millstream.broker.operations.dead_letters import DeadLetterQueue, redriving
+from millstream.broker.operations.redrives import DeadLetterQueue, redriving
 from millstream.broker.security import CLUSTER_NAME, Acl, AclEffect, Operation, PatternType, Resource
 from millstream.broker.security.client import ClientSecurity, login_with
 from millstream.broker.tools.cli.app import run

@@ -18,7 +18,7 @@ from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import TimedOut
 from millstream.broker.client.share_groups import set_start_offsets
-from millstream.broker.operations.dead_letters import DeadLetterQueue, redriving
+from millstream.broker.operations.redrives import DeadLetterQueue, redriving
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.list_offsets import LATEST, ListOffsetsRequest

@@ -16,15 +16,18 @@ from support.share_groups.wire import Member
 from support.thread_node import NOW_MS, ThreadNode
 from support.waiting import wait_until
 
+from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.group_consumer import GroupConsumer, Membership
 from millstream.broker.client.groups import find_group
 from millstream.broker.client.offsets import commit_offsets, committed_offsets, first_offsets
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
-from millstream.broker.operations.dead_letters import redriving
 from millstream.broker.operations.groups import Count, plan_member_removal, plan_reset, skipped_and_repeated
+from millstream.broker.operations.redrives import Choice, plan_redrive, redriving
 from millstream.broker.tools.cli.app import run
+from millstream.protocol import ErrorCode
+from millstream.protocol.messages.share_groups import DescribeShareGroupOffsetsResponse
 
 ACCEPT, RELEASE = 1, 2
 
@@ -192,6 +195,21 @@ def test_deletion_counts_only_the_unread_offsets_that_are_left(node, console, gr
     assert find_group(node.client, topic) is None
 
 
+@pytest.mark.parametrize("code", [ErrorCode.UNKNOWN_SERVER_ERROR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS])
+def test_queue_is_deleted_although_a_partition_answers_with_an_error(node, groups, topic, monkeypatch, code):
+    def send_to_failing_broker(self, *arguments, send=Connection.send, **options):
+        if isinstance(response := send(self, *arguments, **options), DescribeShareGroupOffsetsResponse):
+            response.groups[0].topics[0].partitions[1].error_code = code
+        return response
+
+    node.create(topic, "ab", partitions=2)
+    set_start_offsets(node.client, topic, {(topic, 0): 0, (topic, 1): 0})
+    monkeypatch.setattr(Connection, "send", send_to_failing_broker)
+
+    assert "counted in offsets: at least 2." in groups("delete", topic)
+    assert find_group(node.client, topic) is None
+
+
 @pytest.mark.parametrize("options", [["delete"], ["delete-offsets", "-t", "{}"]], ids=["group", "offsets"])
 @pytest.mark.parametrize(
     ("answer", "more", "is_deleted"), [("no", [], False), ("yes", [], True), ("", ["--yes"], True)]
@@ -250,6 +268,19 @@ def test_refused_reset_shows_its_form_with_the_values(node, console, topic):
         assert f'value="{kept}"' in console.page(f"/groups/{topic}/reset?{query}")
     Membership(node.client, topic, topic).join()
     assert 'value="17"' in console.page(f"/groups/{topic}/reset?to=offset&offset=17")
+
+
+def test_redrive_gives_back_only_the_jobs_that_its_plan_has_counted(node, topic):
+    node.create(topic, "ab")
+    node.create(other := f"{topic}-other", "c")
+    fail_jobs(node, topic, [(topic, 0), (other, 0)])
+
+    plan = plan_redrive(node.client, topic, f"dlq.{topic}", Choice())
+    fail_jobs(node, topic, [(topic, 1)])
+
+    assert (plan.count, plan.accepted, plan.topics) == (2, 1, [topic])
+    assert plan.notes == [f"1 record cannot be given back: {topic} has no offsets for topic {other}."]
+    assert (plan.apply(node.client).returned, node.read(topic)) == (1, "aba")
 
 
 @pytest.mark.parametrize("second", ["command", "console"])

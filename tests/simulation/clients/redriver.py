@@ -15,7 +15,7 @@ from millstream.broker.client.client import Bootstrap
 from millstream.broker.client.client import Client as ProductClient
 from millstream.broker.client.connection import Connection as ProductConnection
 from millstream.broker.client.errors import ClientError, TimedOut, Unreachable
-from millstream.broker.operations.dead_letters import redriving
+from millstream.broker.operations.redrives import redriving
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import RESPONSES
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest

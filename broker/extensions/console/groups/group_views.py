@@ -23,7 +23,7 @@ from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.metadata import CONSUMER_OFFSETS
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
-from millstream.broker.operations.dead_letters import redriven_queue
+from millstream.broker.operations.redrive_progress import redriven_queue
 from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.committed_offsets import (

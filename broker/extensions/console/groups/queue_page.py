@@ -5,16 +5,12 @@ It can also pause the queue, and write failed jobs back to their topics."""
 from __future__ import annotations
 
 import asyncio
-import math
 import shlex
-import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from http import HTTPStatus
-from itertools import islice
 
-from millstream.broker.client.client import Client
 from millstream.broker.client.share_groups import Queue, queue_request, read_queue
 from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE, PAUSE
 from millstream.broker.extensions.admin.share_lag import DESCRIBE_OFFSETS_VERSION
@@ -47,9 +43,9 @@ from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.metadata import name_some
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
-from millstream.broker.operations.dead_letters import DeadLetter, DeadLetterQueue, Outcome, redriving
 from millstream.broker.operations.queues import plan_pause
-from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC, READ_TOPIC
+from millstream.broker.operations.redrives import Choice, Redrive, plan_redrive, redrive
+from millstream.broker.security import DESCRIBE_GROUP, READ_TOPIC
 from millstream.broker.text.printing import count_text
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
@@ -116,16 +112,6 @@ class QueueView:
     notes: list[str] = field(default_factory=list)
 
 
-@dataclass(slots=True)
-class _Letters:
-    """The dead letters that were counted, and the topics of their jobs. With `is_partial`, there may be more."""
-
-    oldest: list[DeadLetter] = field(default_factory=list)
-    count: int = 0
-    topics: set[str] = field(default_factory=set)
-    is_partial: bool = False
-
-
 class Redriver:
     """Shows and gives back dead letters, and limits how many visitors read them at the same time."""
 
@@ -147,14 +133,21 @@ class Redriver:
         if self._readers.locked():
             view.notes.append("Too many people read failed jobs at the moment. Load the page again.")
             return
-        count = partial(_count_letters, group=view.group, topic=view.dead_letters, count_max=COUNTED_MAX)
+        count = partial(
+            plan_redrive,
+            group=view.group,
+            queue=view.dead_letters,
+            choice=Choice(limit=COUNTED_MAX),
+            listed_max=FAILED_SHOWN,
+            read_s=READ_S,
+        )
         try:
             async with self._readers:
                 found = await run_operation(visitor, count, CLIENT_TIMEOUT_S)
         except HttpError as error:
             view.notes.append(f"The failed jobs cannot be read: {error}.")
             return
-        letters, view.failed_count, view.is_failed_count_partial = found.oldest, found.count, found.is_partial
+        letters, view.failed_count, view.is_failed_count_partial = found.letters, found.count, found.is_partial
         view.are_failed_known, view.has_more_failed = True, found.is_partial or found.count > len(letters)
         records: dict[str, list[Record]] = {}
         for letter in letters:
@@ -187,20 +180,12 @@ class Redriver:
         if not topic:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"group {group} does not keep its failed jobs")
         visitor.require(READ_TOPIC, topic)
-        count_max = 1 if wanted else RETURNED_MAX
+        plan = redrive(group, topic, Choice(name=wanted, limit=1 if wanted else RETURNED_MAX))
         if is_from_page(form):
-            count = partial(
-                _count_letters, group=group, topic=topic, count_max=count_max, wanted=wanted, read_s=math.inf
-            )
-            found = await run_operation(visitor, count, CLIENT_TIMEOUT_S)
-            confirm(form, await _redrive_effect(visitor, group, found, groups, is_single=bool(wanted)))
-            count_max = found.count
-
-        def give(client: Client) -> Outcome:
-            with redriving(client, group, topic) as queue:
-                return queue.give_back(list(islice(_chosen(queue.letters(), wanted), count_max)), lambda _: None)
-
-        outcome = await run_operation(visitor, give, CLIENT_TIMEOUT_S)
+            count = partial(plan_redrive, group=group, queue=topic, choice=plan.choice, listed_max=0)
+            plan = await run_operation(visitor, count, CLIENT_TIMEOUT_S)
+            confirm(form, await _redrive_effect(visitor, plan, groups))
+        outcome = await run_operation(visitor, plan.apply, CLIENT_TIMEOUT_S)
         returned, refused = outcome.returned, [reason for _, reason in outcome.refused]
         if refused:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"given back: {returned}, refused: {len(refused)}. {refused[0]}")
@@ -208,44 +193,26 @@ class Redriver:
             raise HttpError(HTTPStatus.BAD_REQUEST, "this job was given back already")
 
 
-def _chosen(letters: Iterator[DeadLetter], wanted: str) -> Iterator[DeadLetter]:
-    return (letter for letter in letters if wanted in ("", letter.name))
-
-
-def _count_letters(
-    client: Client, group: str, topic: str, count_max: int, wanted: str = "", read_s: float = READ_S
-) -> _Letters:
-    queue, found, ends_s = DeadLetterQueue(client, group, topic), _Letters(), time.monotonic() + read_s
-    for letter in islice(_chosen(queue.letters(ends_s), wanted), count_max):
-        found.count += 1
-        found.topics.add(letter.source[0])
-        if found.count <= FAILED_SHOWN:
-            found.oldest.append(letter)
-    found.is_partial = found.count == count_max or time.monotonic() > ends_s
-    return found
-
-
-async def _redrive_effect(
-    visitor: Visitor, queue: str, letters: _Letters, groups: GroupReader, *, is_single: bool
-) -> Effect | None:
+async def _redrive_effect(visitor: Visitor, plan: Redrive, groups: GroupReader) -> Effect | None:
     """None if there is no job, or if only the queue gets the one job that the user has chosen."""
-    topics = sorted(topic for topic in letters.topics if visitor.may(DESCRIBE_TOPIC, topic))
-    readers = [await groups.of_topic(visitor, topic) for topic in topics]
-    others = sorted({each.group for found in readers for each in found.groups} - {queue})
+    readers = [await groups.of_topic(visitor, topic) for topic in plan.topics]
+    others = sorted({each.group for found in readers for each in found.groups} - {plan.group})
     notes = list(dict.fromkeys(note for found in readers for note in found.notes))
-    if not letters.count or (is_single and not others and not notes):
+    if not plan.count or (plan.choice.name and not others and not notes):
         return None
     who = (
-        f"Besides {queue}, these groups get them again: {name_some(others)}." if others else "No other group was found."
+        f"Besides {plan.group}, these groups get them again: {name_some(others)}."
+        if others
+        else "No other group was found."
     )
-    rest = " Later ones need another redrive." if letters.is_partial and not is_single else ""
+    rest = ["Later ones need another redrive."] if plan.is_partial and not plan.choice.name else []
     return Effect(
-        title=f"Give failed jobs back to {queue}",
-        button=f"Give {count_text(letters.count, 'job')} back",
-        losses=[f"The jobs are written to {name_some(topics)} again, for every group that reads there.", who],
-        counts=[f"Jobs that are sent at once: {letters.count:,}.{rest}"],
-        amount=letters.count,
-        notes=notes,
+        title=plan.title,
+        button=f"Give {count_text(plan.count, 'job')} back",
+        losses=[*plan.losses, who],
+        counts=[*plan.counts, *rest],
+        amount=plan.count,
+        notes=[*plan.notes, *notes],
     )
 
 

@@ -20,8 +20,8 @@ from millstream.broker.client.groups import (
 )
 from millstream.broker.client.share_groups import Queue, ShareOffset, describe_queue
 from millstream.broker.health.groups import start_text
-from millstream.broker.operations.dead_letters import has_redrive_progress
 from millstream.broker.operations.groups import plan_deletion
+from millstream.broker.operations.redrive_progress import has_redrive_progress
 from millstream.broker.text.topic_names import CONSUMER_OFFSETS
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_if_incomplete
 from millstream.broker.tools.cli.groups.lag_causes import Explanation, explain

@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator, Sequence
-from contextlib import nullcontext
-from itertools import islice
 from typing import Annotated
 
 import typer
@@ -14,7 +10,10 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import is_share_group
-from millstream.broker.operations.dead_letters import DeadLetter, DeadLetterQueue, Interrupted, redriving
+from millstream.broker.operations import redrives
+from millstream.broker.operations.dead_letters import DeadLetter
+from millstream.broker.operations.redrive_progress import Interrupted
+from millstream.broker.operations.redrives import Choice, Redrive, plan_redrive
 from millstream.broker.tools.cli.options import Json, parse_partitions
 from millstream.broker.tools.cli.output import counted, progress_bar, say, show_json, show_rows
 from millstream.protocol.config_numbers import ResourceType
@@ -64,39 +63,34 @@ def redrive(
       millstream groups redrive thumbnails --reason rejected --limit 10 --execute
     """
     queue = queue or _queue_of(client, group)
-    with redriving(client, group, queue) if execute else nullcontext(DeadLetterQueue(client, group, queue)) as letters:
-        matching = _matching(letters.letters(), topic, reason)
-        chosen = islice(matching if key is None else letters.with_key(matching, key.encode()), limit)
-        _report(letters.interrupted)
-        if execute:
-            _give_back(letters, chosen, group, as_json=as_json)
-        else:
-            is_filtered = bool(topic) or key is not None or reason is not None
-            empty = f"No dead letters of {group} match." if is_filtered else f"No dead letters of {group} are left."
-            _show_plan(letters, list(chosen), empty=empty, as_json=as_json)
+    choice = Choice(
+        topics=parse_partitions(topic or []),
+        reason=reason or "",
+        key=None if key is None else key.encode(),
+        limit=limit,
+    )
+    if execute:
+        _give_back(client, redrives.redrive(group, queue, choice), as_json=as_json)
+        return
+    plan = plan_redrive(client, group, queue, choice)
+    _report(plan.interrupted)
+    is_filtered = bool(topic) or key is not None or reason is not None
+    empty = f"No dead letters of {group} match." if is_filtered else f"No dead letters of {group} are left."
+    show_rows([_row(letter) for letter in plan.letters], columns=COLUMNS, as_json=as_json, empty=empty)
+    for note in plan.notes:
+        say(note)
+    if plan.accepted and not as_json:
+        say(f"This was a dry run. To give back {counted(plan.accepted, 'record')}, add --execute.")
 
 
-def _show_plan(letters: DeadLetterQueue, chosen: Sequence[DeadLetter], *, empty: str, as_json: bool) -> None:
-    show_rows([_row(letter) for letter in chosen], columns=COLUMNS, as_json=as_json, empty=empty)
-    accepted = 0
-    for source, count in Counter(letter.source for letter in chosen).items():
-        if problem := letters.problem(source):
-            say(f"{counted(count, 'record')} cannot be given back: {problem}.")
-        else:
-            accepted += count
-    if accepted and not as_json:
-        say(f"This was a dry run. To give back {counted(accepted, 'record')}, add --execute.")
-
-
-def _give_back(letters: DeadLetterQueue, chosen: Iterator[DeadLetter], group: str, *, as_json: bool) -> None:
-    """Write the chosen dead letters back to their original topics, and print the result.
-
-    Raises ClientError if a record was refused, but only after all other records are written."""
+def _give_back(client: Client, plan: Redrive, *, as_json: bool) -> None:
+    """Raises ClientError if a record was refused, but only after all other records are written."""
     with progress_bar("Giving back", total=None) as advance:
-        outcome = letters.give_back(chosen, advance)
+        outcome = plan.apply(client, advance)
+    _report(outcome.interrupted)
     refused = [_row(letter) | {"problem": problem} for letter, problem in outcome.refused]
     if as_json:
-        show_json({"group": group, "returned": outcome.returned, "refused": refused})
+        show_json({"group": plan.group, "returned": outcome.returned, "refused": refused})
     else:
         say(f"Redrove {counted(outcome.returned, 'record')}.")
         if refused:
@@ -114,16 +108,6 @@ def _queue_of(client: Client, group: str) -> str:
             raise ClientError(f"there is no share group {group}")
         raise ClientError(f"group {group} has no dead letter queue; if it had one, name it with --queue")
     return queue
-
-
-def _matching(letters: Iterator[DeadLetter], topics: list[str] | None, reason: str | None) -> Iterator[DeadLetter]:
-    wanted = parse_partitions(topics or [])
-    for letter in letters:
-        topic, index = letter.source
-        if wanted and (topic not in wanted or index not in (wanted[topic] or [index])):
-            continue
-        if reason is None or reason.lower() in letter.reason.lower():
-            yield letter
 
 
 def _report(interrupted: Interrupted) -> None:

@@ -18,7 +18,7 @@ import millstream
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.share_groups import set_start_offsets
-from millstream.broker.operations.dead_letters import DeadLetterQueue
+from millstream.broker.operations.redrives import DeadLetterQueue
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest
