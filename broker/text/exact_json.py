@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 from typing import Any
 
 import msgspec
+
+from millstream.broker.text.printing import excerpt
 
 # What msgspec raises for text that it does not accept.
 NOT_DECODED = (msgspec.DecodeError, ValueError, RecursionError)
@@ -46,7 +47,7 @@ def read_exactly(text: str) -> Any:
 
 
 def parse_json(text: str, parse_float: Callable[[str], float] | None = None) -> Any:
-    """Like `json.loads`, but an object with two values for one key is an error. Raises ValueError."""
+    """Like `json.loads`, but an object with two different values for one key is an error. Raises ValueError."""
     try:
         return _decoder(parse_float).decode(text)
     except RecursionError:
@@ -62,18 +63,27 @@ def _decoder(parse_float: Callable[[str], float] | None) -> json.JSONDecoder:
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     fields = dict(pairs)
     if len(fields) < len(pairs):
-        repeated = next(name for name, count in Counter(name for name, _ in pairs).items() if count > 1)
-        raise ValueError(f'an object has "{repeated}" twice')
+        for name, value in pairs:
+            if not is_same_json(value, fields[name]):
+                raise ValueError(f'an object has "{excerpt(name)}" twice, with different values')
     return fields
 
 
+def is_same_json(one: Any, other: Any) -> bool:
+    """Whether two parsed values differ at most in the order of keys. For `==`, true, 1 and 1.0 are all the same."""
+    if isinstance(one, dict) and isinstance(other, dict) and one is not other:
+        return one.keys() == other.keys() and all(is_same_json(each, other[key]) for key, each in one.items())
+    if isinstance(one, list) and isinstance(other, list) and one is not other:
+        return len(one) == len(other) and all(map(is_same_json, one, other))
+    return one is other or repr(one) == repr(other)
+
+
 def json_problem(error: ValueError) -> str:
-    """The error message for invalid JSON. It gives the line number only if the JSON text has several lines."""
-    reason = str(error)
-    if isinstance(error, json.JSONDecodeError):
-        line = f"line {error.lineno}, " if "\n" in error.doc.strip() else ""
-        reason = f"{error.msg} at {line}column {error.colno}"
-    return f"it is not valid JSON: {reason}"
+    """The message for an error of `parse_json`. It gives the line number only if the JSON text has several lines."""
+    if not isinstance(error, json.JSONDecodeError):
+        return str(error)
+    line = f"line {error.lineno}, " if "\n" in error.doc.strip() else ""
+    return f"it is not valid JSON: {error.msg} at {line}column {error.colno}"
 
 
 def rewrite_exactly(text: str) -> bytes:

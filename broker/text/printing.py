@@ -12,6 +12,8 @@ import math
 import re
 from decimal import Decimal
 
+# How much of a value a message may quote.
+EXCERPT_CHARACTERS_MAX = 80
 _ESCAPE = re.compile(rb"\\(?:([nrt])|x([0-9a-fA-F]{1,2}))")
 _CHARACTERS = {b"n": b"\n", b"r": b"\r", b"t": b"\t"}
 
@@ -27,6 +29,11 @@ def without_middle(text: str, characters_max: int) -> str:
     """`text`, or its start and its end around "…" if it is too long."""
     kept = (characters_max - 1) // 2
     return text if len(text) <= characters_max else f"{text[:kept]}…{text[-kept:]}"
+
+
+def excerpt(text: str, characters_max: int = EXCERPT_CHARACTERS_MAX) -> str:
+    """At most one line of `text`, for a message that quotes it."""
+    return without_middle(plain_text(without_middle(text, characters_max)), characters_max)
 
 
 def count_text(count: int, noun: str) -> str:

@@ -91,7 +91,7 @@ FORMS = {
     "topics/*/settings": FormRules(ALTER_TOPIC_SETTINGS, ("name", "value"), api=ApiKey.INCREMENTAL_ALTER_CONFIGS),
     "topics/*/messages": FormRules(
         WRITE_TOPIC,
-        ("key", "value", "headers", "partition", "partitioner", *_FORMATS, "is_null", "keeps_empty_key"),
+        ("key", "value", "headers", "partition", "partitioner", *_FORMATS, "avro_json", "is_null", "keeps_empty_key"),
         {"key": MESSAGE_BYTES_MAX, "value": MESSAGE_BYTES_MAX, "headers": LIST_MAX},
         api=ApiKey.PRODUCE,
     ),

@@ -84,7 +84,7 @@ class FirstRecords:
         subjects = (f"{topic}-key", f"{topic}-value")
         purpose = (state.partitions, *map(self._subjects.id_of, subjects))
         if into is not None or topic not in self._files or self._files[topic][0] != purpose:
-            encoders = self._subjects.encoders(topic)
+            encoders = self._subjects.encoders(topic, file)
             self._files[topic] = (purpose, read_records(file, encoders, state.partitions, state.settings, into))
         return self._files[topic][1]
 

@@ -157,7 +157,7 @@ def _check_records(topic: Topic, in_force: BrokerConfig | None, subjects: Subjec
     """Returns the warnings about the records. Those that depend on the topic's settings need `in_force`."""
     if topic.records is None or subjects is None:
         return ()
-    encoders = subjects.encoders(topic.name)
+    encoders = subjects.encoders(topic.name, topic.records)
     settings = {name: setting.value for name, setting in topic.settings.items()}
     if in_force is None:
         return check_lines(topic.records, encoders, topic.partitions.number if topic.partitions else PARTITIONS_MAX)

@@ -11,6 +11,7 @@ from urllib.parse import quote
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryClient, RegistryRefused
 from millstream.broker.client.schema_checks import find_conflict
+from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.extensions.record_files.parsing import Encoders
 from millstream.broker.extensions.schemas.errors import RegistryError
 from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
@@ -20,7 +21,7 @@ from millstream.broker.extensions.schemas.subjects import context_of
 from millstream.broker.extensions.schemas.values.encoding import Encoder
 from millstream.broker.extensions.schemas.values.registry_lookups import asking, result_of
 from millstream.broker.extensions.schemas.values.schemas import ValueSchema, find_references
-from millstream.broker.extensions.setup.description import SetupError, Subject, suggestion
+from millstream.broker.extensions.setup.description import RecordsFile, SetupError, Subject, suggestion
 from millstream.broker.extensions.setup.plan import Change, Plan
 
 # The placeholder id with which records are encoded for checking while their schema is not registered yet.
@@ -78,19 +79,21 @@ class Subjects:
             return None
         return int(self._registered[name]["id"]) if name in self._registered else NO_ID
 
-    def encoders(self, topic: str) -> Encoders:
+    def encoders(self, topic: str, file: RecordsFile) -> Encoders:
         """Write the records of one file with the set-up's schemas for the subjects TOPIC-key and TOPIC-value."""
-        engine = JsonEngine()
-        return Encoders(self._encoder(f"{topic}-key", engine), self._encoder(f"{topic}-value", engine))
+        engine, avro_json = JsonEngine(), file.format is InputFormat.AVRO_JSON
+        if avro_json and f"{topic}-value" not in self._subjects:
+            raise SetupError(file.place, f"the format avro-json needs the subject {topic}-value in `schemas`")
+        return Encoders(*[self._encoder(f"{topic}-{side}", engine, avro_json=avro_json) for side in ("key", "value")])
 
-    def _encoder(self, name: str, engine: JsonEngine) -> Encoder | None:
+    def _encoder(self, name: str, engine: JsonEngine, *, avro_json: bool) -> Encoder | None:
         number = self.id_of(name)
         if number is None:
             return None
         subject = self._subjects[name]
         try:
             schema = ValueSchema(number, None, subject.type, subject.text, self._referred_texts(subject))
-            return Encoder(schema, engine=engine)
+            return Encoder(schema, engine=engine, avro_json=avro_json)
         except ValueError as error:
             raise SetupError(subject.place, str(error)) from None
 

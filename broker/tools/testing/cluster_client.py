@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar
 
 from millstream.broker.platform.real_time import monotonic_s
 from millstream.broker.text.printing import count_text
@@ -102,7 +102,7 @@ class ClusterClient:
         records: Records | Any,
         *,
         headers: Headers = (),
-        encode: bool = False,
+        encode: bool | Literal["avro-json"] = False,
         partitioner: str | None = None,
     ) -> None:
         """Write records: `cluster.produce("orders", ["one coffee", ("table 7", "two teas")])`.
@@ -111,6 +111,7 @@ class ClusterClient:
         added to every record. Text is encoded as UTF-8. Returns when all in-sync replicas have the records.
 
         With `encode`, keys and values are written with the latest schemas of the subjects TOPIC-key and TOPIC-value.
+        With `encode="avro-json"`, they are in Avro's own JSON, as `json.loads` returns it.
 
         `partitioner` is "java" or "librdkafka": the client whose default places the keys. Without it, the keys in the
         topic decide, or else Java's does."""
@@ -121,11 +122,13 @@ class ClusterClient:
 
         if partitioner not in (None, *Partitioner):
             raise ValueError(f'partitioner is "java" or "librdkafka", not {partitioner!r}')
+        if isinstance(encode, str) and encode != "avro-json":
+            raise ValueError(f'encode is True, False or "avro-json", not {encode!r}')
         shared = header_list(headers)
         if encode:
             from millstream.broker.tools.testing.schema_records import encode_records
 
-            parts = encode_records(self._registry(), topic, records_to_encode(records))
+            parts = encode_records(self._registry(), topic, records_to_encode(records), avro_json=encode == "avro-json")
         else:
             parts = plain_records(records)
         block = NewRecords.of(NewRecord(at, key, value, own + shared) for at, (key, value, own) in enumerate(parts))

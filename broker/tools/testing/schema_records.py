@@ -29,10 +29,12 @@ from millstream.broker.tools.testing.host_process import ClusterError
 from millstream.broker.tools.testing.stored_record import StoredRecord
 
 
-def encode_records(registry: RegistryClient, topic: str, records: Sequence[Parts]) -> list[Parts]:
+def encode_records(registry: RegistryClient, topic: str, records: Sequence[Parts], *, avro_json: bool) -> list[Parts]:
     """Encode with the latest schemas of TOPIC-key and TOPIC-value, of which one must exist. Raises ClusterError."""
     try:
-        of_keys, of_values = (value_encoder(registry, f"{topic}-{side}", None) for side in ("key", "value"))
+        of_keys, of_values = (
+            value_encoder(registry, f"{topic}-{side}", None, avro_json=avro_json) for side in ("key", "value")
+        )
         if of_keys is None and of_values is None:
             question = did_you_mean(f"{topic}-value", registry.get("/subjects"))
             raise ClusterError(f"the schema registry has no subject {topic}-value{question}")

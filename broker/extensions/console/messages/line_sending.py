@@ -51,6 +51,7 @@ FORMATS = {
     "": "A value, or a downloaded message",
     InputFormat.VALUE: "A value",
     InputFormat.JSON: 'JSON: {"key": "7", "value": "paid"}',
+    InputFormat.AVRO_JSON: "A value in Avro's own JSON",
 }
 AUTO = "auto"
 _FOR_VALUES = ", without the format if each line is only a value."

@@ -11,6 +11,8 @@ The form has a format for the key and one for the value. The format decides whic
 | id:NUMBER | the same, with the schema that has this id |
 | guid:GUID | the same, with the schema that has this GUID. A header names it, and the data has no prefix |
 | auto | only for lines: the bytes that a download has, or else as `schema:` with the topic's own subject |
+
+With the field `avro_json`, or `format=avro-json` for lines, the typed JSON is Avro's own.
 """
 
 from __future__ import annotations
@@ -34,6 +36,7 @@ from millstream.broker.extensions.console.own_thread import CHECKERS
 from millstream.broker.extensions.console.parameters import headers_of, is_checked, whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import form, labelled, page, partition_field, select
+from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.extensions.record_files.parsing import Encoders
 from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
 from millstream.broker.extensions.schemas.values.decoding import Decoder, Schemas
@@ -59,6 +62,8 @@ from millstream.broker.text.exact_json import read_exactly
 from millstream.protocol.records import Header, Record
 
 TEXT, HEX, SUBJECT, ID, GUID = "text", "hex", "schema:", "id:", "guid:"
+_SCHEMAS = (SUBJECT, ID, GUID)
+_NEEDS_SCHEMA = "nothing was sent, because Avro's own JSON needs a schema. Choose one for the value"
 SUBJECTS_MAX = 200
 VERSION_TIMEOUT_S = 30.0
 _WITH_HEADER = re.compile(f"({TEXT}|{HEX}):((?:[0-9a-f][0-9a-f])+)")
@@ -232,6 +237,14 @@ def sending_page(view: NewMessage) -> Html:
             formats("value", hexadecimal),
             element(
                 "label",
+                element("input", type="checkbox", name="avro_json", value="true"),
+                "The JSON is Avro's own, as kafka-avro-console-consumer prints it",
+                class_="check",
+            )
+            if view.subjects
+            else None,
+            element(
+                "label",
                 element("input", type="checkbox", name="is_null", value="true", checked=view.value is None),
                 "No value (null), which deletes the key in a compacted topic",
                 class_="check",
@@ -261,6 +274,8 @@ async def send_message(visitor: Visitor, topic: TopicImage, form: Form, warn: Wa
     if is_checked(form, "is_null") and form.get("value"):
         reason = 'nothing was sent, because there is a value and "No value (null)" is chosen. Remove one of them'
         raise HttpError(HTTPStatus.BAD_REQUEST, reason)
+    if is_checked(form, "avro_json") and not any(_written_as(form, side).startswith(_SCHEMAS) for side in SIDES):
+        raise HttpError(HTTPStatus.BAD_REQUEST, _NEEDS_SCHEMA)
     headers: list[Header] = [(name, text.encode("utf-8", "surrogateescape")) for name, text in headers_of(form)]
     key: bytes | None
     value = None
@@ -299,13 +314,17 @@ async def _existing(visitor: Visitor, topic: TopicImage, partition: int, offset:
     return record
 
 
+def _written_as(form: Form, side: Side) -> str:
+    return form.get(f"{side}_format") or form.get("format") or TEXT
+
+
 async def _content(
     visitor: Visitor, topic: str, form: Form, name: Side, warn: Warn, engine: JsonEngine
 ) -> tuple[bytes, bytes | None]:
     """The bytes of the key or value in the form, and the value of the header that names its schema, or None."""
     # Browsers send line breaks as CR LF.
     text = form.get(name, "").replace("\r\n", "\n")
-    written_as = form.get(f"{name}_format") or form.get("format") or TEXT
+    written_as, avro_json = _written_as(form, name), is_checked(form, "avro_json")
     header = None
     if with_header := _WITH_HEADER.fullmatch(written_as):
         written_as, header = with_header[1], bytes.fromhex(with_header[2])
@@ -318,7 +337,7 @@ async def _content(
     if name == "key" and not text:
         return b"", None
     try:
-        encoder = await _find_encoder(visitor, written_as, f"{topic}-{name}", engine)
+        encoder = await _find_encoder(visitor, written_as, f"{topic}-{name}", engine, avro_json=avro_json)
         text.encode()  # raises a ValueError if the form had bytes that are not UTF-8
         encoded = await asyncio.wrap_future(CHECKERS.submit(encoder.encode_text, text, DoubtReport(name, warn)))
     except ValueError as error:
@@ -326,7 +345,9 @@ async def _content(
     return (encoded.data, encoded.header()) if written_as.startswith(GUID) else (encoded.with_prefix(), None)
 
 
-async def _find_encoder(visitor: Visitor, written_as: str, subject: str, engine: JsonEngine) -> Encoder:
+async def _find_encoder(
+    visitor: Visitor, written_as: str, subject: str, engine: JsonEngine, *, avro_json: bool
+) -> Encoder:
     """The encoder for the schema that `written_as` names. `subject` gives an id its context. Raises ValueError."""
     wanted, ask = _wanted_schema(written_as), visitor.registry_to_read()
     if ask is None:
@@ -347,7 +368,9 @@ async def _find_encoder(visitor: Visitor, written_as: str, subject: str, engine:
             finding.cancel()
             raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "nothing was sent: the registry does not answer") from None
 
-    return await asyncio.to_thread(Encoder, schema, version if isinstance(wanted, str) else None, engine)
+    return await asyncio.to_thread(
+        Encoder, schema, version if isinstance(wanted, str) else None, engine, avro_json=avro_json
+    )
 
 
 def _wanted_schema(written_as: str) -> str | SchemaName:
@@ -369,13 +392,18 @@ async def line_encoders(visitor: Visitor, topic: str, form: Form) -> Encoders:
     The fields are `key_format` and `value_format`: text or a schema."""
     task = asyncio.current_task()
     engine = JsonEngine(lambda: task and task.cancelling())
+    avro_json = form.get("format") == InputFormat.AVRO_JSON
+    if avro_json and (form.get("value_format") or TEXT) == TEXT:
+        raise HttpError(HTTPStatus.BAD_REQUEST, _NEEDS_SCHEMA)
 
     async def encoder(side: Side) -> Encoder | None:
         written_as = form.get(f"{side}_format") or TEXT
         if written_as == AUTO:
             written_as = f"{SUBJECT}{topic}-{side}"
+        if written_as == TEXT:
+            return None
         try:
-            return None if written_as == TEXT else await _find_encoder(visitor, written_as, f"{topic}-{side}", engine)
+            return await _find_encoder(visitor, written_as, f"{topic}-{side}", engine, avro_json=avro_json)
         except ValueError as error:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent: {error}") from None
 

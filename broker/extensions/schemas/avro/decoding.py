@@ -1,4 +1,4 @@
-"""Reads Avro as the JSON that encoding.py writes back.
+"""Reads Avro as the JSON that encoding.py writes back, or as Avro's own JSON.
 
 fastavro reads the bytes, with a schema that has the same binary form. That schema has no logical types, so that a time
 which Python cannot represent does not fail the whole value. Each branch of its unions is a record with one field, whose
@@ -30,8 +30,9 @@ from millstream.broker.extensions.schemas.avro.schema import AvroType
 
 
 class AvroReader:
-    def __init__(self, schema: AvroType) -> None:
+    def __init__(self, schema: AvroType, *, avro_json: bool = False) -> None:
         self._schema = schema
+        self._avro_json = avro_json
         self._stored = parse_schema(_StoredForm().of(schema))
 
     def read(self, data: bytes) -> tuple[str, str | None]:
@@ -47,6 +48,8 @@ class AvroReader:
             raise ValueError("are cut off, or were not written with it") from None
         if stream.read(1):
             raise ValueError("have more bytes than it describes")
+        if self._avro_json:
+            return json.dumps(_as_avro_json(self._schema, stored), ensure_ascii=False, separators=(",", ":")), None
         named: list[AvroType] = []
         text = json.dumps(_shown(self._schema, stored, named), ensure_ascii=False)
         return text, json.dumps(_shown(self._schema, stored, None)) if named else None
@@ -112,6 +115,26 @@ def _shown(schema: AvroType, stored: Any, named: list[AvroType] | None) -> Any:
     if schema.kind == "array":
         return [_shown(schema.items, each, named) for each in stored]
     return {key: _shown(schema.items, each, named) for key, each in stored.items()}
+
+
+def _as_avro_json(schema: AvroType, stored: Any) -> Any:
+    """Like `_shown`, for the form that avro_json.py describes."""
+    match schema.kind:
+        case "int" | "long":
+            return stored
+        case "bytes" | "fixed":
+            return stored.decode("latin-1")
+        case "record" | "error":
+            return {each.name: _as_avro_json(each.type, stored[each.name]) for each in schema.fields}
+        case "union":
+            [(field, content)] = stored.items()
+            branch = schema.branches[int(field[1:])]
+            return None if branch.kind == "null" else {branch.name or branch.kind: _as_avro_json(branch, content)}
+        case "array" if schema.items:
+            return [_as_avro_json(schema.items, each) for each in stored]
+        case "map" if schema.items:
+            return {key: _as_avro_json(schema.items, each) for key, each in stored.items()}
+    return _shown(schema, stored, None)
 
 
 def _time(schema: AvroType, number: int) -> int | str:

@@ -39,8 +39,9 @@ _DATE_AS_NUMBER = re.compile(r"(?:19|20)[0-9]{2}(?:0[1-9]|1[0-2])(?:0[1-9]|[12][
 _DAY = re.compile(r"[0-9]{4}-?(?:[0-9]{2}-?[0-9]{2}|W[0-9]{2}(?:-?[0-9])?)")
 _USUAL_TIMESTAMP = re.compile(r"....-..-..T..:..:..(?:\.[0-9]{1,3}0*)?(?:Z|[+-]..:..)?")
 _FRACTION = re.compile(r"([0-9:]+)[.,]([0-9]+)")
+NUMBER_WITH_POINT = re.compile(r"-?[0-9]+\.[0-9]+")
 
-_RAW_FORM = 'Raw bytes need the form {"@bytes": TEXT}'
+_RAW_FORM = 'Raw bytes need the form {"@bytes": TEXT}, or the format avro-json'
 _NO_DECIMAL = wrong(f'is no decimal number: write only digits and a point, such as "12.50". {_RAW_FORM}')
 _UUID_FORM = 'write a UUID such as "123e4567-e89b-12d3-a456-426614174000"'
 _RAW_FORMS = {

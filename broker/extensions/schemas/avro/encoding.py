@@ -6,7 +6,7 @@ The value of a union can be written in three ways:
 - As `{"@type": "string", "value": "a@b.c"}`, where the second way could also mean a map or record of the union.
 
 Dates, times and decimal numbers are text, or the numbers that Avro stores. `{"@bytes": TEXT}` gives the raw bytes of
-any logical type. doubts.py finds the values that fit only by accident.
+any logical type. doubts.py finds the values that fit only by accident. avro_json.py reads Avro's own JSON.
 
 fastavro decodes values, but does not encode them. It chooses other branches of unions, such as a float that rounds the
 number, and writes some wrong values without an error, such as "false" for a boolean. So this module would still have to
@@ -23,9 +23,10 @@ from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal, InvalidOpera
 from typing import Any
 from uuid import UUID
 
-from millstream.broker.extensions.schemas.avro.doubts import is_refused, logical_doubt, map_doubt
+from millstream.broker.extensions.schemas.avro.doubts import NUMBER_WITH_POINT, is_refused, logical_doubt, map_doubt
 from millstream.broker.extensions.schemas.avro.schema import NOT_FINITE, AvroType
 from millstream.broker.extensions.schemas.values.doubts import Doubt, rounding_doubt, wrong
+from millstream.broker.text.printing import excerpt
 from millstream.protocol.records.varint import encode_varint
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -37,11 +38,11 @@ _EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[])
 DURATION = struct.Struct("<III")
 DURATION_PARTS = ("months", "days", "milliseconds")
 RAW_BYTES = "@bytes"
+_NUMBER_KINDS = ("int", "long", "float", "double")
 DECIMAL_DIGITS_MAX = 4000
 # How many levels of a nested value are checked to choose its branch of a union. Without a limit, recursive types take
 # exponential time.
 COMPARED_LEVELS_MAX = 6
-TEXT_IN_ERRORS_MAX = 100
 NAMES_IN_ERRORS_MAX = 20
 
 # Hints for error messages on how to write a value: by the kind of its type, and by the logical type of a number.
@@ -73,6 +74,10 @@ _NAME_AS_KEY = wrong(
     'fits a map or record, but its key also names a branch of the union: write {"@type": NAME, "value": VALUE}',
     is_about_choice=True,
 )
+_NUMBER_OR_BYTES = wrong(
+    "can be a number, or the bytes of Avro's own JSON: remove the quotation marks, or choose the format avro-json",
+    is_about_choice=True,
+)
 
 # Collects the doubts about a value. None turns the search off, as for the defaults of a schema.
 Doubts = list[Doubt] | None
@@ -92,6 +97,14 @@ def encode_avro(schema: AvroType, value: Any, doubts: Doubts = None) -> bytes:
     out = bytearray()
     _write(out, schema, value, "", doubts)
     return bytes(out)
+
+
+def takes_literal(schema: AvroType, value: float | bool | None) -> bool:
+    """Whether the schema has a type for numbers, for true and false, or for null, whichever `value` is."""
+    branches = schema.branches or [schema]
+    if not _is_number(value):
+        return any(each.kind == ("null" if value is None else "boolean") for each in branches)
+    return any(each.kind in _NUMBER_KINDS or is_decimal(each) for each in branches)
 
 
 def keeps_type(schema: AvroType, former: AvroType, value: Any) -> bool:
@@ -125,18 +138,18 @@ def _write(out: bytearray, schema: AvroType, value: Any, place: str, doubts: Dou
             bits = 32 if schema.kind == "int" else 64
             number = _stored_number(schema, value)
             if type(number) is not int or not -(1 << bits - 1) <= number < 1 << bits - 1:
-                raise _unfit(schema, value, place)
+                raise unfit(schema, value, place)
             out += encode_varint(number)
         case "float" | "double" if value in NOT_FINITE or _is_number(value):
             try:
                 out += struct.pack("<f" if schema.kind == "float" else "<d", float(value))
             except OverflowError:
-                raise _unfit(schema, value, place) from None
+                raise unfit(schema, value, place) from None
             _note(doubts, rounding_doubt(value, schema.kind))
         case "bytes" | "fixed":
             data = _stored_bytes(schema, value)
             if data is None or (schema.kind == "fixed" and len(data) != schema.size):
-                raise _unfit(schema, value, place)
+                raise unfit(schema, value, place)
             if schema.kind == "bytes":
                 out += encode_varint(len(data))
             out += data
@@ -159,14 +172,14 @@ def _write(out: bytearray, schema: AvroType, value: Any, place: str, doubts: Dou
                 out += encode_varint(len(value))
             for key, item in value.items():
                 _write(out, AvroType("string"), key, place, doubts)
-                _write(out, schema.items, item, _inside(place, key), doubts)
+                _write(out, schema.items, item, inside(place, key), doubts)
             out.append(0)
         case "record" | "error" if isinstance(value, dict):
             _write_record(out, schema, value, place, doubts)
         case "union":
             _write_union(out, schema, value, place, doubts)
         case _:
-            raise _unfit(schema, value, place)
+            raise unfit(schema, value, place)
     if schema.properties and doubts is not None:
         _note(doubts, logical_doubt(schema, value))
 
@@ -187,13 +200,13 @@ def _utf_8(text: str, doubts: Doubts) -> bytes:
 def _write_record(out: bytearray, schema: AvroType, value: dict[str, Any], place: str, doubts: Doubts) -> None:
     names = {field.name for field in schema.fields}
     if not value.keys() <= names:
-        unknown = [name for name in value if name not in names]
-        raise ValueError(f"{schema.name} has no field {_inside(place, unknown[0])!r}, only {', '.join(sorted(names))}")
+        unknown = inside(place, next(name for name in value if name not in names))
+        raise ValueError(f"{schema.name} has no field '{excerpt(unknown)}', only {_listed(sorted(names))}")
     for field in schema.fields:
         if field.name not in value and not field.has_default:
-            raise ValueError(f"the field {_inside(place, field.name)!r} is missing")
+            raise missing(place, field.name)
         found: Doubts = [] if doubts is not None and field.name in value else None
-        _write(out, field.type, value.get(field.name, field.default), _inside(place, field.name), found)
+        _write(out, field.type, value.get(field.name, field.default), inside(place, field.name), found)
         for doubt in found or ():
             _note(doubts, doubt.inside(field.name))
 
@@ -226,12 +239,22 @@ def _write_union(out: bytearray, schema: AvroType, value: Any, place: str, doubt
         out += encode_varint(index)
         out += part
         return branches[index], value
-    if (named := _branch_of_key(schema, value)) is not None:
+    if (named := branch_of_key(schema, value)) is not None:
         [content] = value.values()
         out += encode_varint(named)
         _write(out, branches[named], content, place, doubts)
+        if _is_number_or_bytes(branches[named], content):
+            _note(doubts, _NUMBER_OR_BYTES)
         return branches[named], content
-    raise failures[0] if len(indexes) == 1 else _unfit(schema, value, place)
+    raise failures[0] if len(indexes) == 1 else unfit(schema, value, place)
+
+
+def _is_number_or_bytes(branch: AvroType, content: Any) -> bool:
+    """Whether `{name: content}` is a decimal both here and in Avro's own JSON, where "09" stands for 12345."""
+    if not is_decimal(branch) or not isinstance(content, str) or NUMBER_WITH_POINT.fullmatch(content):
+        return False
+    is_bytes = content.isascii() and not exceeds_precision(branch, content.encode())
+    return is_bytes and (branch.kind == "bytes" or len(content) == branch.size) and not is_refused(branch, content)
 
 
 def _fits_by_accident(branch: AvroType, text: str) -> bool:
@@ -242,7 +265,7 @@ def _choice_doubt(schema: AvroType, index: int, value: Any) -> Doubt | None:
     """The doubt whether a plain value that fits branch `index` of the union `schema` was meant for another branch."""
     if not isinstance(value, dict):
         return None
-    if (named := _branch_of_key(schema, value)) is not None and _may_fit(schema.branches[named], *value.values()):
+    if (named := branch_of_key(schema, value)) is not None and _may_fit(schema.branches[named], *value.values()):
         return _NAME_AS_KEY
     return map_doubt(schema.branches[:index], value) if schema.branches[index].kind == "map" else None
 
@@ -256,7 +279,8 @@ def in_union(schema: AvroType, index: int, value: Any) -> Any:
         if not any(_may_fit(schema.branches[other], value) for other in order[: order.index(index)]):
             return value
     name = schema.branches[index].name or schema.branches[index].kind
-    if any(_may_fit(branch, {name: value}) for branch in schema.branches):
+    is_ambiguous = _is_number_or_bytes(schema.branches[index], value)
+    if is_ambiguous or any(_may_fit(branch, {name: value}) for branch in schema.branches):
         return {"@type": name, "value": value}
     return {name: value}
 
@@ -266,7 +290,7 @@ def _typed_branch(schema: AvroType, value: Any) -> int | None:
     return _branch_named(schema, value["@type"]) if is_typed else None
 
 
-def _branch_of_key(schema: AvroType, value: Any) -> int | None:
+def branch_of_key(schema: AvroType, value: Any) -> int | None:
     return _branch_named(schema, *value) if isinstance(value, dict) and len(value) == 1 else None
 
 
@@ -312,7 +336,7 @@ def _may_fit(schema: AvroType, value: Any, levels: int = COMPARED_LEVELS_MAX) ->
     if not levels:
         return True
     if schema.kind == "union":
-        if _typed_branch(schema, value) is not None or _branch_of_key(schema, value) is not None:
+        if _typed_branch(schema, value) is not None or branch_of_key(schema, value) is not None:
             return True
         return any(_may_fit(schema.branches[each], value, levels) for each in _branches_to_try(schema, value))
     if schema.items is not None:
@@ -378,15 +402,20 @@ def _stored_bytes(schema: AvroType, value: Any) -> bytes | None:
         data = value.encode("latin-1")
     except ValueError:
         return None
-    if logical == "decimal" and abs(int.from_bytes(data, "big", signed=True)) >= 10 ** _precision(schema):
-        # Read as raw bytes, the text has too many digits. It is probably a mistyped number, such as "12,50".
-        return None
-    return data
+    return None if logical == "decimal" and exceeds_precision(schema, data) else data
+
+
+def exceeds_precision(schema: AvroType, data: bytes) -> bool:
+    return bool(abs(int.from_bytes(data, "big", signed=True)) >= 10 ** _precision(schema))
 
 
 def _is_raw(schema: AvroType, value: Any) -> bool:
     has_raw_form = schema.kind in ("bytes", "fixed") and "logicalType" in schema.properties
     return has_raw_form and isinstance(value, dict) and value.keys() == {RAW_BYTES}
+
+
+def is_decimal(schema: AvroType) -> bool:
+    return schema.kind in ("bytes", "fixed") and schema.properties.get("logicalType") == "decimal"
 
 
 def is_duration(schema: AvroType) -> bool:
@@ -432,17 +461,21 @@ def _is_number(value: Any) -> bool:
     return isinstance(value, int | float | Decimal) and not isinstance(value, bool)
 
 
-def _inside(place: str, name: str) -> str:
+def inside(place: str, name: str) -> str:
     return f"{place}.{name}" if place else name
 
 
-def _unfit(schema: AvroType, value: Any, place: str) -> ValueError:
+def missing(place: str, name: str) -> ValueError:
+    return ValueError(f"the field '{excerpt(inside(place, name))}' is missing")
+
+
+def unfit(schema: AvroType, value: Any, place: str, forms: str = "") -> ValueError:
     types = (schema.branches or [schema])[:NAMES_IN_ERRORS_MAX]
     kinds = " or ".join(str(each.name or each.properties.get("logicalType") or each.kind) for each in types)
-    forms = "; or ".join(dict.fromkeys(map(_form, types)))
+    forms = forms or "; or ".join(dict.fromkeys(map(_form, types)))
     text = json.dumps(value) if value is None or isinstance(value, bool) else str(value)
-    where = f" in the field {place!r}" if place else ""
-    return ValueError(f"{text[:TEXT_IN_ERRORS_MAX]!r}{where} is not of the type {kinds}: use {forms}")
+    where = f" in the field '{excerpt(place)}'" if place else ""
+    return ValueError(f"'{excerpt(text)}'{where} is not of the type {kinds}: use {forms}")
 
 
 def _form(schema: AvroType) -> str:

@@ -13,8 +13,11 @@ _PART = re.compile(
     r"\\Q(?P<quoted>.*?)(?:\\E|\Z)|(?P<set>\[(?:\\.|[^\]\\])*+\])|\\[pPux]\{[^{}]*\}|\\.|\{[0-9]+,?[0-9]*\}|[{}]", re.S
 )
 _MEMBER = re.compile(r"\\Q(?P<quoted>.*?)\\E|(?P<class>\\[dhswDSW]|\\[pP](?:\{[^{}]*\}|\w))(?P<hyphen>-)?|\\.", re.S)
-_SPELLINGS = {"{": r"\{", "}": r"\}", r"\<": "<", r"\>": ">", r"\A": "^", r"\Z": "$", r"\z": "$"}
+_SPELLINGS = {"{": r"\{", "}": r"\}", r"\A": "^", r"\Z": "$", r"\z": "$"}
 _SPELLINGS[r"\R"] = r"(?:\r\n|[\n-\r\u{85}\u{2028}\u{2029}])"
+# Java reads each escaped character but the letters and digits of ASCII as itself. The engine is only sure to do so for
+# the signs that have a meaning in a pattern.
+_ESCAPED_SIGN = re.compile(r"\\[^A-Za-z0-9^$\\.*+?()\[\]{}|-]")
 _HORIZONTAL_SPACES = r"\t\p{Zs}\u{180e}"
 _ASCII = "".join(map(chr, range(128)))
 # The classes that only Java has under these names.
@@ -40,7 +43,7 @@ def _rewritten(part: re.Match[str]) -> str:
         return _escaped(part["quoted"])
     if part["set"]:
         return _MEMBER.sub(_rewritten_member, part[0])
-    return f"[{members}]" if (members := _members_of(part[0])) else _SPELLINGS.get(part[0], part[0])
+    return f"[{members}]" if (members := _members_of(part[0])) else _spelled(part[0])
 
 
 def _rewritten_member(part: re.Match[str]) -> str:
@@ -48,7 +51,11 @@ def _rewritten_member(part: re.Match[str]) -> str:
         return _escaped(part["quoted"])
     if part["class"]:  # a hyphen after a class makes no range
         return (_members_of(part["class"]) or part["class"]) + _escaped(part["hyphen"] or "")
-    return _SPELLINGS.get(part[0], part[0])
+    return _spelled(part[0])
+
+
+def _spelled(part: str) -> str:
+    return _escaped(part[1]) if _ESCAPED_SIGN.fullmatch(part) else _SPELLINGS.get(part, part)
 
 
 def _members_of(escape: str) -> str:

@@ -27,6 +27,8 @@ ROOT_PARTS_MAX = 100
 # What a command checks in its own process: the keys and items of the schema, the memory of each pattern, the bytes of
 # the value, and those times the keys and items.
 FAST_SIZE_MAX, FAST_PATTERN_BYTES_MAX, FAST_VALUE_BYTES_MAX, FAST_STEPS_MAX = 2000, 256 * 1024, 32 * 1024, 2_000_000
+_TYPES = frozenset(("null", "boolean", "number", "string", "array", "object"))
+_TYPE_NAMES = {type(None): "null", bool: "boolean", str: "string", list: "array", dict: "object"}
 
 
 class JsonValues:
@@ -42,14 +44,20 @@ class JsonValues:
         documents = Documents(self.schema, {name: read_first_json(each) for name, each in references.items()})
         documents.followed(self.schema)  # the engine would accept everything if this is a circle
         self.root_keywords: set[str] = set()
-        with suppress(TypeError, AttributeError, ValueError):  # `check` reports these
+        self._types = _TYPES
+        with suppress(TypeError, AttributeError, ValueError, RecursionError):  # `check` reports these
             self.root_keywords.update(_root_keywords(documents))
+            self._types = _allowed_types(documents, documents.roots[0].content, {})
         self._texts = _texts_for_engine(documents)
         self._engine = engine or JsonEngine()
         self._is_for_command = engine is None
         size = sum(text.count(",") + text.count(":") for _, text in self._texts) + 1
         self._fast = _fast_validator(documents, self._texts) if engine is None and size <= FAST_SIZE_MAX else None
         self._fast_bytes_max = min(FAST_VALUE_BYTES_MAX, FAST_STEPS_MAX // size)
+
+    def takes_literal(self, value: float | bool | None) -> bool:
+        """False if the schema allows strings, but no value of the type of `value`."""
+        return _type_of(value) in self._types or "string" not in self._types
 
     def check(self, value: bytes) -> None:
         """Raises ValueError with the reason if the JSON text `value` is not valid."""
@@ -93,6 +101,29 @@ def _root_keywords(documents: Documents) -> Iterator[str]:
             parts += part.get("allOf", [])[:ROOT_PARTS_MAX]
             if "$ref" in part:
                 parts.append(documents.look_up(part).content)
+
+
+def _allowed_types(documents: Documents, part: Any, known: dict[int, frozenset[str]]) -> frozenset[str]:
+    """The types that `type`, `enum` and `const` leave for a value. An integer counts as a number."""
+    if not isinstance(part, dict):
+        return frozenset() if part is False else _TYPES
+    if id(part) not in known:
+        types = known[id(part)] = _TYPES
+        if "type" in part:
+            names = part["type"] if isinstance(part["type"], list) else [part["type"]]
+            types &= {"number" if name == "integer" else name for name in names}
+        if "enum" in part or "const" in part:
+            types &= set(map(_type_of, [part["const"]] if "const" in part else part["enum"]))
+        for each in [*part.get("allOf", ()), *([documents.look_up(part).content] if "$ref" in part else ())]:
+            types &= _allowed_types(documents, each, known)
+        for keyword in part.keys() & {"anyOf", "oneOf"}:
+            types &= {name for each in part[keyword] for name in _allowed_types(documents, each, known)}
+        known[id(part)] = types
+    return known[id(part)]
+
+
+def _type_of(value: Any) -> str:
+    return _TYPE_NAMES.get(type(value), "number")
 
 
 def _texts_for_engine(documents: Documents) -> Texts:

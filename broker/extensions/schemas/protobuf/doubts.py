@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from google.protobuf.descriptor import FieldDescriptor
 
 from millstream.broker.extensions.schemas.values.doubts import Doubt, rounding_doubt, wrong
+from millstream.broker.text.exact_json import is_same_json
 
 _BASE64 = re.compile(r"[A-Za-z0-9+/_\s-]*+[=\s]*+")
 _STANDARD_ALPHABET = bytes.maketrans(b"-_", b"+/")
@@ -57,7 +58,8 @@ class MessageChecks:
         for name, content in value.items():
             if (field := fields.get(name)) is None:
                 continue  # "@type"
-            if name != field.name and field.name in value and fields.get(field.name) is field:
+            is_second_name = name != field.name and field.name in value and fields.get(field.name) is field
+            if is_second_name and not is_same_json(content, value[field.name]):
                 found.append(wrong(f"is also given as {name!r}: remove one of them").inside(field.name))
             if field.check is not None and content is not None:
                 for doubt in field.check(content):
@@ -125,8 +127,10 @@ class MessageChecks:
 
 
 def _map_doubts(key: Any, check: Check | None, content: dict[str, Any]) -> Iterator[Doubt]:
-    if _is_integer(key) and len(set(map(_integer, content))) < len(content):
-        yield wrong("has two spellings of the same key: remove one of them")
+    if _is_integer(key):
+        stored = {_integer(name): each for name, each in content.items()}
+        if not all(is_same_json(each, stored[_integer(name)]) for name, each in content.items()):
+            yield wrong("has two spellings of the same key: remove one of them")
     if check is not None:
         yield from _list_doubts(check, content.values())
 

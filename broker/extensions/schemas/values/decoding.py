@@ -48,10 +48,13 @@ Decode = Callable[[bytes], Reading]
 
 
 class Decoder:
-    """Reads the values of one schema. The first `read` can take long, so do not call it on an event loop."""
+    """Reads the values of one schema. The first `read` can take long, so do not call it on an event loop.
 
-    def __init__(self, schema: ValueSchema) -> None:
+    With `avro_json`, the values of an Avro schema become Avro's own JSON."""
+
+    def __init__(self, schema: ValueSchema, *, avro_json: bool = False) -> None:
         self.schema = schema
+        self._avro_json = avro_json
         self.problem: str | None = None
         self._decode: Decode | None = None
 
@@ -59,7 +62,7 @@ class Decoder:
         """Decode one value. Raises ValueError, whose message is written to follow "Values are not decoded: "."""
         if self._decode is None and self.problem is None:
             try:
-                self._decode = _decoder_of(self.schema)
+                self._decode = _decoder_of(self.schema, avro_json=self._avro_json)
             except Exception as error:  # noqa: BLE001  the packages have many kinds of errors for schemas
                 self.problem = f"the schema {self.schema.id} cannot be used: {error}"
         if self._decode is None:
@@ -184,7 +187,7 @@ class Reasons:
         return True
 
 
-def _decoder_of(schema: ValueSchema) -> Decode:
+def _decoder_of(schema: ValueSchema, *, avro_json: bool) -> Decode:
     require_packages(schema.type, DECODED_WITH)
     if schema.type == "JSON":
         return _read_json
@@ -206,7 +209,7 @@ def _decoder_of(schema: ValueSchema) -> Decode:
     from millstream.broker.extensions.schemas.avro.schema import parse_avro
 
     root = parse_avro(schema.text, schema.references.values(), is_new=False, normalize=False).root
-    reader = AvroReader(root)
+    reader = AvroReader(root, avro_json=avro_json)
     if root.kind == "bytes":  # Confluent's serializers leave out Avro's length
         return lambda payload: Reading(*reader.read(encode_varint(len(payload)) + payload))
     return lambda payload: Reading(*reader.read(payload))

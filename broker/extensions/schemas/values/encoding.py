@@ -5,6 +5,7 @@ Avro needs no package, JSON Schema and Protobuf need those of the extra `schemas
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -15,14 +16,14 @@ from millstream.broker.extensions.schemas.values.doubts import Doubt, DoubtRepor
 from millstream.broker.extensions.schemas.values.framing import name_bytes
 from millstream.broker.extensions.schemas.values.schemas import WRITTEN_WITH, ValueSchema, require_packages
 from millstream.broker.text.exact_json import compact_object, json_problem, parse_json, read_number, write_exactly
-from millstream.broker.text.printing import without_middle
+from millstream.broker.text.printing import excerpt
 from millstream.protocol.records.varint import read_varint
 
 # How many other versions of its subject an encoder looks for.
 VERSIONS_MAX = 1000
 ID_MAX = 2**31 - 1
-# A reason can quote a whole value.
-REASON_CHARACTERS_MAX = 400
+# The libraries for JSON Schema and Protobuf quote whole values in their reasons.
+REASON_CHARACTERS_MAX = 200
 _ONLY_REFUSALS = DoubtReport("value", lambda sentence: None)
 _NO_OBJECT = Doubt('is no JSON object, and is accepted only because the schema has no "type": write an object in { }')
 
@@ -54,7 +55,10 @@ class _Format(NamedTuple):
     `keeps_type` gets another parsed schema, and a value that fits both schemas. It returns whether both write the value
     as the same type. `check_json` exists if values are stored as JSON text, and raises ValueError.
 
-    `list_depth` says how many levels of lists begin each value, if the schema tells."""
+    `list_depth` says how many levels of lists begin each value, if the schema tells.
+
+    `takes_literal` gets a number, a boolean or None, and returns whether the schema has a type for its kind. It is None
+    if each text needs quotation marks."""
 
     write: Callable[[Any, list[Doubt]], tuple[bytes, bytes]]
     is_for_text: bool = False
@@ -62,6 +66,7 @@ class _Format(NamedTuple):
     keeps_type: Callable[[Any, Any], bool] = lambda other, value: True
     check_json: Callable[[bytes], None] | None = None
     list_depth: int = 0
+    takes_literal: Callable[[Any], bool] | None = lambda value: True
 
 
 _FormatOf = Callable[[ValueSchema], _Format]
@@ -71,7 +76,7 @@ class Encoder:
     """Writes values with one schema. `find_version` looks up another version by its id, see `encode`.
 
     `engine` checks all values of a JSON schema within one limit. A node must pass one for each request, because the
-    checks otherwise hold its GIL.
+    checks otherwise hold its GIL. With `avro_json`, values are in Avro's own JSON.
 
     The constructor takes long for a large schema, and raises ValueError if the schema cannot be used."""
 
@@ -80,11 +85,15 @@ class Encoder:
         schema: ValueSchema,
         find_version: Callable[[int], ValueSchema | None] | None = None,
         engine: JsonEngine | None = None,
+        *,
+        avro_json: bool = False,
     ) -> None:
+        if avro_json and schema.type != "AVRO":
+            raise ValueError(f"the format avro-json needs an Avro schema, but the schema has the type {schema.type}")
         require_packages(schema.type, WRITTEN_WITH)
         formats: dict[str, _FormatOf] = {"AVRO": _avro, "JSON": partial(_json, engine), "PROTOBUF": _protobuf}
         try:
-            self._format = formats[schema.type](schema)
+            self._format = _avro_json(schema) if avro_json else formats[schema.type](schema)
         except (KeyError, ValueError, RecursionError) as error:
             raise ValueError(f"the schema {schema.id} cannot be used: {error}") from None
         self.is_for_text = self._format.is_for_text
@@ -133,7 +142,7 @@ class Encoder:
             raise self._mismatch(error) from None
 
     def _mismatch(self, error: Exception) -> ValueError:
-        reason = without_middle(str(error), REASON_CHARACTERS_MAX)
+        reason = str(error) if self._schema.type == "AVRO" else excerpt(str(error), REASON_CHARACTERS_MAX)
         return ValueError(f"it does not match the schema {self._schema.id}: {reason}")
 
     def _encode_text(self, text: str) -> Encoded:
@@ -143,18 +152,19 @@ class Encoder:
             except ValueError as error:
                 raise self._mismatch(error) from None
             return Encoded(self._schema, b"", data)
+        return self._encode(self._value_of(text))
+
+    def _value_of(self, text: str) -> Any:
+        """The types of the schema decide whether `7` is a number or a text, and never whether the value is valid."""
+        takes_literal = None if text.lstrip()[:1] in ("{", "[", '"') else self._format.takes_literal
         try:
             value = parse_json(text, read_number)
         except ValueError as error:
-            if text.lstrip()[:1] in ("{", "[", '"'):
-                raise ValueError(json_problem(error)) from None
-            value = text
-        try:
-            return self._encode(value)
-        except ValueError:
-            if isinstance(value, str | list | dict):
-                raise
-            return self._encode(text)  # try it as a string: `7` is valid JSON, but the schema may want "7"
+            # Any other error is about a number that is too long for Python.
+            if takes_literal and (isinstance(error, json.JSONDecodeError) or not takes_literal(0)):
+                return text
+            raise ValueError(json_problem(error)) from None
+        return text if takes_literal and not takes_literal(value) else value
 
     def _keeps_type(self, version: Encoder, value: Any) -> bool:
         """Whether this schema accepts `value`, and writes it as the same type as the encoder `version` does.
@@ -182,7 +192,7 @@ def _reported(encoded: Encoded, report: DoubtReport) -> Encoded:
 
 
 def _avro(given: ValueSchema) -> _Format:
-    from millstream.broker.extensions.schemas.avro.encoding import encode_avro, keeps_type
+    from millstream.broker.extensions.schemas.avro.encoding import encode_avro, keeps_type, takes_literal
     from millstream.broker.extensions.schemas.avro.schema import parse_avro
 
     schema = parse_avro(given.text, given.references.values(), is_new=False, normalize=False).root
@@ -196,7 +206,20 @@ def _avro(given: ValueSchema) -> _Format:
     list_depth, inner = 0, schema
     while inner.kind == "array" and inner.items:
         list_depth, inner = list_depth + 1, inner.items
-    return _Format(write, is_for_text, schema, partial(keeps_type, schema), list_depth=list_depth)
+    return _Format(
+        write, is_for_text, schema, partial(keeps_type, schema), None, list_depth, partial(takes_literal, schema)
+    )
+
+
+def _avro_json(given: ValueSchema) -> _Format:
+    from millstream.broker.extensions.schemas.avro.avro_json import from_avro_json
+
+    avro = _avro(given)
+
+    def write(value: Any, doubts: list[Doubt]) -> tuple[bytes, bytes]:
+        return avro.write(from_avro_json(avro.parsed, value), doubts)
+
+    return _Format(write, list_depth=avro.list_depth, takes_literal=None)
 
 
 def _json(engine: JsonEngine | None, given: ValueSchema) -> _Format:
@@ -217,7 +240,7 @@ def _json(engine: JsonEngine | None, given: ValueSchema) -> _Format:
         return b"", data
 
     is_for_text = isinstance(values.schema, dict) and "string" in str(values.schema.get("type"))
-    return _Format(write, is_for_text, check_json=values.check)
+    return _Format(write, is_for_text, check_json=values.check, takes_literal=values.takes_literal)
 
 
 def _protobuf(given: ValueSchema) -> _Format:

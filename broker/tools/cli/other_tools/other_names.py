@@ -62,6 +62,7 @@ _CLASSES = {
 }
 # Confluent's console clients for values with a schema.
 _SCHEMA_SCRIPT = re.compile(r"kafka-(?:avro|protobuf|json-schema)-console-(consume|produce)r")
+_AVRO_OPTIONS = {"kafka-avro-console-producer": ["--format=avro-json"], "kafka-avro-console-consumer": ["--avro-json"]}
 _SINGULARS = (
     "topic", "group", "user", "acl", "partition", "transaction", "quota", "mirror", "feature", "record", "schema",
 )  # fmt: skip
@@ -101,7 +102,7 @@ def known_command(arguments: Sequence[str]) -> list[str]:
         # Without a registry, our commands would read and write the bytes as they are.
         if not names_registry(rest) and {"--help", "-h"}.isdisjoint(rest):
             raise ConfigError(f"{name} is `millstream {found[1]}` here, and {REGISTRY_NEEDED}", key=None)
-        rest[0] = found[1]
+        rest[:1] = [found[1], *_AVRO_OPTIONS.get(name, ())]
     elif (name,) in _INSTEAD:
         rest[0] = name
     elif rest[:1] and rest[0].startswith("-"):

@@ -123,6 +123,10 @@ def consume_topic(
         ),
     ] = None,
     shows_null: Annotated[bool, typer.Option("-Z", hidden=True, help="Print NULL for nothing, as kcat does.")] = False,
+    avro_json: Annotated[
+        bool,
+        typer.Option("--avro-json", hidden=True, help="Print Avro's own JSON, as kafka-avro-console-consumer does."),
+    ] = False,
     console_properties: ConsoleProperties = None,
     schema_registry: SchemaRegistry = None,
     as_json: Json = False,
@@ -176,13 +180,13 @@ def consume_topic(
     searches = list(_searches(client, key, key_type, where, properties, schema_registry))
     has_positions = has_time_positions or group is not None or current_tool() is not None
     times = TimeRange() if has_positions else TimeRange(start_time_ms(start), until_ms)
+    # An export has only one form, so that `produce --format json` needs no guess.
+    decode = schema_decoder(client, schema_registry, properties, avro_json=avro_json and kind is not Format.JSON)
     printer = formatter(
         kind,
         unescaped(key_separator),
         properties=properties,
-        decode=with_numbers(
-            schema_decoder(client, schema_registry, properties), {"key": key_type, "value": value_type}
-        ),
+        decode=with_numbers(decode, {"key": key_type, "value": value_type}),
         for_terminal=sys.stdout.isatty(),
         style=KCAT_STYLE if shows_null else KAFKA_STYLE if like_kafka else OWN_STYLE,
     )

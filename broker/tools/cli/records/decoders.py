@@ -15,7 +15,7 @@ from millstream.broker.tools.cli.output import say
 from millstream.broker.tools.cli.records.console_properties import Properties
 
 
-def schema_decoder(client: Client, schema_registry: str | None, properties: Properties) -> Decode:
+def schema_decoder(client: Client, schema_registry: str | None, properties: Properties, *, avro_json: bool) -> Decode:
     if schema_registry is None and sys.stdout.isatty() and "value.deserializer" not in properties:
         return _hinting_at_registry()
     if not schema_registry:
@@ -24,7 +24,7 @@ def schema_decoder(client: Client, schema_registry: str | None, properties: Prop
     from millstream.broker.tools.cli.records.registry_client import registry_of
     from millstream.broker.tools.cli.records.schema_values import ValueDecoder
 
-    return ValueDecoder(registry_of(client, schema_registry))
+    return ValueDecoder(registry_of(client, schema_registry), avro_json=avro_json)
 
 
 def with_numbers(decode: Decode, types: Mapping[Side, NumberType | None]) -> Decode:

@@ -123,7 +123,8 @@ def produce(
         typer.Option(
             "--format",
             "-F",
-            help="What a line contains: a value, or a record as `millstream consume --json` or `kcat -J` prints it.",
+            help="What a line contains: a value, a record as `millstream consume --json` or `kcat -J` prints it, "
+            "or a value in Avro's own JSON.",
         ),
     ] = InputFormat.VALUE,
     key_separator: Annotated[
@@ -211,7 +212,10 @@ def produce(
         say_no_effect("--key-separator", "a whole file is one value")
         key_separator = None
     is_other_tool = like_kcat or current_tool() is not None
-    encoders = NO_SCHEMAS if schemas is None else _encoders(client, topic, schemas)
+    avro_json = format is InputFormat.AVRO_JSON
+    if avro_json and schemas is None:
+        raise typer.BadParameter("it is needed for the format avro-json", param_hint="--schema-registry")
+    encoders = NO_SCHEMAS if schemas is None else _encoders(client, topic, schemas, avro_json=avro_json)
     reporter = Reporter(_warning_once(), escape=None if as_written or is_other_tool else AS_WRITTEN)
     parse = format.parser(reporter, encoders, ValueRules(key_separator, key, tombstones, like_kcat))
     if console_properties:
@@ -314,20 +318,20 @@ def _check_keys(format: InputFormat, key_separator: str | None, key: str | None,
         raise typer.BadParameter("it must not be empty", param_hint="--key-separator")
 
 
-def _encoders(client: Client, topic: str, schemas: Schemas) -> Encoders:
+def _encoders(client: Client, topic: str, schemas: Schemas, *, avro_json: bool) -> Encoders:
     # Imported late: most topics have no schema.
     from millstream.broker.tools.cli.records.registry_client import registry_of
     from millstream.broker.tools.cli.records.schema_values import value_encoder
 
     registry = registry_of(client, schemas.registry)
-    value = value_encoder(registry, f"{topic}-value", schemas.value_id)
+    value = value_encoder(registry, f"{topic}-value", schemas.value_id, avro_json=avro_json)
     if value is None:
         raise ClientError(
             f"the schema registry at {registry.address} has no subject {topic}-value: register a schema for it, "
             "choose one with --schema-id, or write plain text with --schema-registry ''. To copy a topic, use this "
             "option for both commands"
         )
-    return Encoders(value_encoder(registry, f"{topic}-key", schemas.key_id), value)
+    return Encoders(value_encoder(registry, f"{topic}-key", schemas.key_id, avro_json=avro_json), value)
 
 
 def _require_topic(client: Client, topic: str) -> None:

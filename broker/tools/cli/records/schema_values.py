@@ -29,7 +29,8 @@ class ValueDecoder:
 
     If data cannot be decoded, the reason is printed to stderr. Each reason is printed only once."""
 
-    def __init__(self, registry: RegistryClient) -> None:
+    def __init__(self, registry: RegistryClient, *, avro_json: bool = False) -> None:
+        self._avro_json = avro_json
         self._ask = asking(registry)
         self._schemas: dict[tuple[str, SchemaUse], Schemas] = {}
         self._reasons = Reasons()
@@ -69,10 +70,10 @@ class ValueDecoder:
             require_packages(schema.type, DECODED_WITH)
         except ValueError as error:
             raise ClientError(str(error)) from None
-        return {name: Decoder(schema)}
+        return {name: Decoder(schema, avro_json=self._avro_json)}
 
 
-def value_encoder(registry: RegistryClient, subject: str, number: int | None) -> Encoder | None:
+def value_encoder(registry: RegistryClient, subject: str, number: int | None, *, avro_json: bool) -> Encoder | None:
     """A function that encodes values with a schema from the registry.
 
     It uses the schema with the id `number`, or else a version of `subject`, by default the latest.
@@ -83,7 +84,8 @@ def value_encoder(registry: RegistryClient, subject: str, number: int | None) ->
         if number is None:
             return None
         raise ClientError(f"the schema registry at {registry.address} has no schema with the id {number}")
+    version = None if number else lambda other: result_of(find_version(ask, subject, other))
     try:
-        return Encoder(schema, None if number else lambda other: result_of(find_version(ask, subject, other)))
+        return Encoder(schema, version, avro_json=avro_json)
     except ValueError as error:
         raise ClientError(str(error)) from None

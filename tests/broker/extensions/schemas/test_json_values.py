@@ -115,8 +115,11 @@ def test_pattern_that_backtracks_too_often_is_an_error_and_no_verdict(place):
         (r"^\[\d[\]\Q^-\E]$", "[7^", "[7_"),
         (r"^[\pL-_]+$", "Zoë-a_b", "R2D2"),
         (r"^a\h[\h-_]\R\R$", "a\t-\r\n\n", "a\n-\r\n\n"),
+        (r"^[A-Za-z \-\'\’]+$", "O’Hara", "R2-D2"),
+        (r"^\€\ \d\_\é\😀\/\#[\«-\»\&\&]+$", "€ 7_é😀/#°&", "€ 7_é😀/#a"),
+        (r"^\\’$", "\\’", "’"),
     ],
-    ids=range(16),
+    ids=range(19),
 )
 def test_ordinary_pattern_is_understood(pattern, right, wrong):
     writer = encoder({"pattern": pattern})

@@ -256,7 +256,7 @@ def test_copied_value_keeps_its_version_when_the_latest_would_misread_it():
         ({"size": "1e39"}, "size"),
         ({"orderId": "9007199254740993.0"}, "order_id"),
         ({"orderId": 1, "order_id": 2}, "order_id"),
-        ({"files": {"1": "", "01": ""}}, "files"),
+        ({"files": {"1": "", "01": "aGk="}}, "files"),
         ({"next": []}, "next"),
         ({"at": ""}, "'at'"),
         ({"extra": {"ids": [2**53 + 1]}}, "extra"),

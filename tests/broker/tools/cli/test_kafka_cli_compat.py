@@ -165,7 +165,10 @@ def test_quotas_and_passwords_of_kafka_configs_have_their_own_commands(arguments
         ("kafka-topics describe -- --version", "topics describe -- --version"),
         ("kafka-topics.sh --list", "topics --list"),
         ("kafka-delete-records --offset-json-file f", "records delete --offset-json-file f"),
-        ("kafka-avro-console-consumer --property schema.registry.url=h", "consume --property schema.registry.url=h"),
+        (
+            "kafka-avro-console-consumer --property schema.registry.url=h",
+            "consume --avro-json --property schema.registry.url=h",
+        ),
         ("kafka-protobuf-console-producer --topic t -r h", "produce --topic t -r h"),
         ("kafka-json-schema-console-consumer --help", "consume --help"),
         ("offsets ls", "offsets ls"),
@@ -233,7 +236,12 @@ def test_value_of_an_option_is_not_read_as_flags(typed: str, translated: str, va
 
 def test_registry_of_the_environment_is_enough_for_confluents_clients(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("MILLSTREAM_SCHEMA_REGISTRY", "http://h:1")
-    assert known_command(["kafka-avro-console-producer", "--topic", "t"]) == ["produce", "--topic", "t"]
+    assert known_command(["kafka-avro-console-producer", "--topic", "t"]) == [
+        "produce",
+        "--format=avro-json",
+        "--topic",
+        "t",
+    ]
     assert translate_options("consume", ["t", "--use-schema-registry"]) == ["t"]
 
 
