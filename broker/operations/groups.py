@@ -116,12 +116,11 @@ class Reset(Plan):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Deletion(Plan):
-    """Deletes the offsets of `partitions`, or without them the group. `unfinished` counts the known unread ones."""
+    """Deletes the offsets of `partitions`, or without them the group."""
 
     group: str
     is_shared: bool
     partitions: Mapping[str, list[int]] | None
-    unfinished: int
 
     def apply(self, client: Client) -> None:
         if self.partitions is None:
@@ -306,7 +305,6 @@ def plan_deletion(client: Client, group: str, topics: Mapping[str, list[int] | N
         group=group,
         is_shared=present.is_shared,
         partitions=partitions,
-        unfinished=0 if present.redrive_losses else unfinished,
     )
 
 

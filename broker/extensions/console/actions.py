@@ -29,10 +29,7 @@ from millstream.broker.extensions.console.topics.topic_actions import (
     delete_topic,
 )
 from millstream.broker.network.http import HttpError
-from millstream.broker.operations.state_topics import (
-    StateChange,
-    warn_of_change,
-)
+from millstream.broker.operations.state_topics import StateChange, warn_of_change
 
 ACCESS = {
     ("users",): change_user,
@@ -71,8 +68,7 @@ async def change(
             await change_node_setting(visitor, node_id, form)
             return address("nodes", node_id) + "#settings"
         case ["groups", name, "offsets"]:
-            group, _ = await groups.find(visitor, name)
-            await reset(visitor, group, form, warn)
+            await reset(visitor, await groups.find(visitor, name), form, warn)
             return address("groups", name)
         case ["groups", name, "pause"]:
             await pause_queue(visitor, name, form)
@@ -81,12 +77,10 @@ async def change(
             await pages.redriver.give_back(visitor, name, form, groups)
             return address("groups", name, "queue")
         case ["groups", name, "forget"]:
-            group, _ = await groups.find(visitor, name)
-            await forget_topic(visitor, group, form)
+            await forget_topic(visitor, await groups.find(visitor, name), form)
             return address("groups", name)
         case ["groups", name, "delete"]:
-            group, _ = await groups.find(visitor, name)
-            await delete_group(visitor, group, form)
+            await delete_group(visitor, await groups.find(visitor, name), form)
             return "/groups"
         case ["transactions", "abort"]:
             await pages.blocking.abort(visitor, form)

@@ -12,11 +12,11 @@ from typing import TypeVar
 from millstream.broker.client.client import Client
 from millstream.broker.client.transactions import ALL_IDS
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.extensions.console.confirmation import Form, confirm, is_from_page
+from millstream.broker.extensions.console.confirmation import Form, confirm, effect_of, is_from_page
 from millstream.broker.extensions.console.gateway.nodes import TIMEOUT_S, ask_nodes
 from millstream.broker.extensions.console.gateway.partition_logs import REQUESTED_MAX
 from millstream.broker.extensions.console.gateway.visitor import Visitor
-from millstream.broker.extensions.console.operations import effect_of, run_operation
+from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.parameters import whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
@@ -114,7 +114,7 @@ class BlockingTransactions:
             sees_all_ids=await _sees_all_ids(visitor),
         )
         plan = await self._run(visitor, find, TIMEOUT_S)
-        if is_from_page(form):
+        if is_from_page(form) and plan.losses:
             confirm(form, effect_of(plan, "Abort", basis=plan.found.identity))
         await self._run(visitor, plan.apply, ABORT_TIMEOUT_S)
 
@@ -171,7 +171,7 @@ def _view(found: BlockingTransaction, end_offset: int) -> BlockingView:
     )
 
 
-def blocking_section(view: BlockingList, *, can_change: bool) -> Html:
+def blocking_section(view: BlockingList) -> Html:
     def row(each: BlockingView) -> Sequence[object]:
         link = address("topics", each.topic, partition=each.partition, offset=each.start_offset) + "#messages"
         abort = deletion(
@@ -183,7 +183,7 @@ def blocking_section(view: BlockingList, *, can_change: bool) -> Html:
             each.transactional_id or NONE,
             number(each.held_offsets),
             time_element(each.last_timestamp),
-            as_sentence(each.obstacle) if each.obstacle else abort if can_change else None,
+            as_sentence(each.obstacle) if each.obstacle else abort,
         )
 
     columns = ("Partition", "State", "Transactional id", "#Offsets held back", "Last message", "")

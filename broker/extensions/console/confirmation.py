@@ -6,58 +6,59 @@ A program names its change explicitly, and needs no second step. The form of a p
 |---|---|---|
 | missing | is from a program | the change is made |
 | the fingerprint of its own fields | opened with present values, and is untouched | nothing: `Unchanged` |
-| `FINGERPRINT:LIMIT` of the present effect | confirms that effect | the change is made |
+| `effect:FINGERPRINT` of the present effect | confirms that effect | the change is made |
 | anything else | has shown no effect, or another one | the effect is shown: `Unconfirmed` |
 
-Counts are not in the fingerprint, because they grow on a busy topic. If they exceed LIMIT, the effect is shown once
-more, and that confirmation covers further growth.
+Counts are not in the fingerprint, because they grow on a busy topic.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
+from typing import Any
 
 from millstream.broker.extensions.console.rendering.html import Html, element
 from millstream.broker.extensions.console.rendering.layout import (
     SHOWN,
     fingerprint,
+    form_page,
     hidden_fields,
-    inner_page,
     labelled,
     problems,
     text_field,
     with_code,
 )
 from millstream.broker.network.http import HttpError
+from millstream.broker.operations.plan import Plan
 from millstream.broker.text.printing import plain_text
 
 Form = Mapping[str, str]
 
+_EFFECT = "effect:"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Effect:
-    """What a change would do, computed from the cluster.
+class Effect(Plan):
+    """A plan as a page shows it. The user must type `name`, if there is one.
 
-    A confirmation counts while `title`, `losses` and `basis` stay the same. `counts` are sentences whose numbers move,
-    and `amount` is the sum of what is lost in them. An estimate may grow by a tenth. `notes` say what is not known.
-    The user must type `name`, if there is one."""
+    A confirmation counts while `title`, `losses` and `basis` stay the same."""
 
-    title: str
     button: str
-    losses: Sequence[str]
     basis: object = None
-    counts: Sequence[str] = ()
-    amount: int = 0
-    is_estimate: bool = False
-    notes: Sequence[str] = ()
     details: Html | None = None
     name: str = ""
 
     @property
     def fingerprint(self) -> str:
-        return fingerprint([self.title, self.losses, self.basis])
+        return _EFFECT + fingerprint([self.title, self.losses, self.basis])
+
+
+def effect_of(plan: Plan, button: str, **others: Any) -> Effect:
+    """`others` are further fields of `Effect`, or replace those of `plan`."""
+    said: dict[str, Any] = {"title": plan.title, "losses": plan.losses, "counts": plan.counts, "notes": plan.notes}
+    return Effect(button=button, **said | others)
 
 
 @dataclass(eq=False)
@@ -69,17 +70,10 @@ class Unconfirmed(Exception):
 
     def section(self, target: str, back: str) -> Html:
         """The confirmation, which posts the form to `target` again."""
-        shown, is_repeated, _ = self.form[SHOWN].partition(":")
         fields = {name: text for name, text in self.form.items() if name not in (SHOWN, "confirm")}
-        is_growing = shown == self.effect.fingerprint
         notice = "Nothing has changed yet, because the effect has become another one. Check it again."
-        if is_growing:
-            notice = (
-                "Nothing has changed yet, because the numbers have grown. If you confirm, further growth counts, too."
-            )
-        return confirmation(
-            self.effect, target, fields, back, notice=notice if is_repeated else "", is_growing=is_growing
-        )
+        is_repeated = self.form[SHOWN].startswith(_EFFECT)
+        return confirmation(self.effect, target, fields, back, notice=notice if is_repeated else "")
 
 
 class Unchanged(HttpError):
@@ -101,11 +95,8 @@ def require_edit(form: Form) -> None:
 
 def confirm(form: Form, effect: Effect | None) -> None:
     """Raises Unconfirmed unless the form of a page confirms `effect`. None stands for a change without a loss."""
-    shown, _, limit = form[SHOWN].partition(":")
-    if effect is not None:
-        has_grown = limit.isdecimal() and effect.amount > float(limit)
-        if shown != effect.fingerprint or has_grown:
-            raise Unconfirmed(effect, form)
+    if effect is not None and form[SHOWN] != effect.fingerprint:
+        raise Unconfirmed(effect, form)
 
 
 def require_name(form: Form, name: str) -> None:
@@ -117,20 +108,13 @@ def require_name(form: Form, name: str) -> None:
 
 
 def confirmation(
-    effect: Effect,
-    target: str | None,
-    fields: Mapping[str, object],
-    back: str,
-    *choices: Html | None,
-    notice: str = "",
-    is_growing: bool = False,
+    effect: Effect, target: str | None, fields: Mapping[str, object], back: str, *choices: Html | None, notice: str = ""
 ) -> Html:
     """Shows `effect`, with a form that posts `fields` and `choices` to `target`. None shows no form."""
-    limit = "" if is_growing else effect.amount + (effect.amount // 10 if effect.is_estimate else 0)
     name = text_field("confirm", required=True, placeholder=plain_text(effect.name))
     answer = element(
         "form",
-        *hidden_fields({**fields, SHOWN: f"{effect.fingerprint}:{limit}"}),
+        *hidden_fields({**fields, SHOWN: effect.fingerprint}),
         *choices,
         labelled("Type the name to confirm", name) if effect.name else None,
         element("button", effect.button, class_="dangerous" if effect.losses else None),
@@ -157,4 +141,4 @@ def preview_page(
     effect: Effect, target: str | None, fields: Mapping[str, object], back: str, *choices: Html | None
 ) -> Html:
     """The confirmation as a page of its own, for a change that a GET request has planned."""
-    return inner_page(effect.title, confirmation(effect, target, fields, back, *choices), back)
+    return form_page(effect.title, confirmation(effect, target, fields, back, *choices), back)

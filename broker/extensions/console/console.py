@@ -60,7 +60,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     as_sentence,
     completed,
     error_page,
-    inner_page,
+    form_page,
     parent_of,
     read_only,
 )
@@ -139,7 +139,7 @@ class Console:
 
     def _rendered(self, found: Found, user: str | None, warnings: Sequence[str]) -> HttpResponse:
         whole = completed(found.page(), user, warnings)
-        return _html(whole if self._pages.can_change else read_only(whole))
+        return _html(whole if self._gateway.can_change else read_only(whole))
 
     async def _download(
         self, topic: TopicImage, request: HttpRequest, visitor: Visitor, warnings: list[str]
@@ -186,7 +186,7 @@ class Console:
     async def _change(
         self, path: Sequence[str], request: HttpRequest, visitor: Visitor, *, wants_json: bool
     ) -> HttpResponse:
-        if not self._pages.can_change:
+        if not self._gateway.can_change:
             raise HttpError(HTTPStatus.FORBIDDEN, "this console only shows the cluster (admin.console.changes.enable)")
         rules = form_rules(path)
         # The audit log gets what is allowed from the requests that follow.
@@ -211,7 +211,7 @@ class Console:
             section = unconfirmed.section(address(*path), parent_of(path))
             if wants_json:
                 return json_response({"confirmation": section}, headers=HEADERS)
-            return _html(completed(inner_page(unconfirmed.effect.title, section, parent_of(path)), visitor.user))
+            return _html(completed(form_page(unconfirmed.effect.title, section, parent_of(path)), visitor.user))
         location, result = done if isinstance(done, Done) else (done, "")
         if wants_json:
             answer = {"location": location, "result": result, "warnings": warnings}

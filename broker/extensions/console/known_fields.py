@@ -112,7 +112,7 @@ FORMS = {
         ALTER_CLUSTER_SETTINGS, ("name", "value", "for"), api=ApiKey.INCREMENTAL_ALTER_CONFIGS
     ),
     "groups/*/pause": FormRules(ALTER_GROUP_SETTINGS, ("paused",), api=ApiKey.INCREMENTAL_ALTER_CONFIGS),
-    "groups/*/redrive": FormRules(DESCRIBE_GROUP_SETTINGS, ("letter",)),
+    "groups/*/redrive": FormRules(DESCRIBE_GROUP_SETTINGS, ("letter", "count")),
     "groups/*/forget": FormRules(DELETE_GROUP, ("topic",), api=ApiKey.OFFSET_DELETE),
     "groups/*/offsets": FormRules(READ_GROUP, ("offsets",), {"offsets": LIST_MAX}, api=ApiKey.OFFSET_COMMIT),
     "groups/*/delete": FormRules(DELETE_GROUP, ("confirm",), api=ApiKey.DELETE_GROUPS),

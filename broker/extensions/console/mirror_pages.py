@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
+from typing import TypeVar
 
 import msgspec
 
@@ -24,16 +25,20 @@ from millstream.broker.client.sites import SITE_TOPICS, Site, list_sites
 from millstream.broker.extensions.console.confirmation import Effect, confirm, is_from_page, preview_page, require_name
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.operations import run_operation
+from millstream.broker.extensions.console.parameters import one_of
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
-    REFRESH_S,
     UNKNOWN,
     at_least,
     duration,
     fact_list,
+    folded_change,
+    item_page,
     labelled,
+    list_page,
+    live,
     number,
-    page,
+    preview_form,
     problems,
     select,
     table,
@@ -62,6 +67,8 @@ FINAL = {
 }
 ROWS_MAX = 200
 FAILED = MirrorState.FAILED.name
+
+T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -95,7 +102,7 @@ async def mirror_list(visitor: Visitor, name: str = "", skip: int = 0) -> list[M
     if not existing:
         return []
     wanted = DescribeMirrors(name, skip=skip, rows_max=ROWS_MAX if name else 0)
-    found = msgspec.json.decode(await _command(visitor, wanted), type=list[MirrorStatus])
+    found = await _send(visitor, wanted, list[MirrorStatus])
     if name and not found:
         raise HttpError(HTTPStatus.NOT_FOUND, f"there is no mirror {name} any more")
     return found
@@ -110,7 +117,7 @@ async def site_list(visitor: Visitor) -> list[Site]:
 
 async def plan_change(visitor: Visitor, name: str, parameters: Mapping[str, str]) -> MirrorPlan:
     change = _change(name, parameters, dry_run=True)
-    outcome = await _carry_out(visitor, change)
+    outcome = await _send(visitor, change, Outcome)
     [mirror] = await mirror_list(visitor, name)
     lag = mirror.totals.lag if mirror.totals else None
     return MirrorPlan(name, change.action, change.topics, outcome.topics, outcome.messages, outcome.refusals, lag)
@@ -124,25 +131,18 @@ async def change_mirror(visitor: Visitor, name: str, form: Mapping[str, str]) ->
                 raise HttpError(HTTPStatus.BAD_REQUEST, " ".join(plan.refusals))
             confirm(form, _effect(plan))
         require_name(form, name)
-    outcome = await _carry_out(visitor, _change(name, form, dry_run=False))
+    outcome = await _send(visitor, _change(name, form, dry_run=False), Outcome)
     if outcome.refusals:
         raise HttpError(HTTPStatus.BAD_REQUEST, " ".join(outcome.refusals))
 
 
 def _change(name: str, parameters: Mapping[str, str], *, dry_run: bool) -> ChangeTopics:
-    action = parameters.get("action", "")
-    if action not in ACTIONS:
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"action must be one of {', '.join(ACTIONS)}")
-    return ChangeTopics(name, action, parameters.get("topics") or ".*", dry_run)
+    return ChangeTopics(name, one_of(parameters, "action", ACTIONS), parameters.get("topics") or ".*", dry_run)
 
 
-async def _carry_out(visitor: Visitor, change: ChangeTopics) -> Outcome:
-    return msgspec.json.decode(await _command(visitor, change), type=Outcome)
-
-
-async def _command(visitor: Visitor, command: Command) -> bytes:
+async def _send(visitor: Visitor, command: Command, result: type[T]) -> T:
     response = await visitor.call(MirrorsRequest(command=msgspec.json.encode(command)))
-    return bytes(response.result)
+    return msgspec.json.decode(response.result, type=result)
 
 
 def mirrors_page(mirrors: Sequence[MirrorStatus], sites: Sequence[Site] = ()) -> Html:
@@ -157,12 +157,7 @@ def mirrors_page(mirrors: Sequence[MirrorStatus], sites: Sequence[Site] = ()) ->
             element("pre", "millstream mirrors create main --from kafka.example.org:9092 --topics 'orders.*'"),
             class_="empty",
         )
-    return page(
-        "Mirrors",
-        element("h1", "Mirrors"),
-        element("div", content, _sites(sites) if sites else None, id="live", data_refresh=REFRESH_S),
-        section="mirrors",
-    )
+    return list_page("Mirrors", live(content, _sites(sites) if sites else None))
 
 
 def _sites(sites: Sequence[Site]) -> Html:
@@ -235,7 +230,7 @@ def _state(state: str, reason: str = "") -> Html:
     return element("span", state.lower().replace("_", " "), class_=f"state {kind}".strip(), title=reason or None)
 
 
-def mirror_page(mirror: MirrorStatus, *, can_change: bool, skip: int = 0) -> Html:
+def mirror_page(mirror: MirrorStatus, *, skip: int = 0) -> Html:
     """The page of one mirror.
 
     `skip`: how many partitions are on the pages before this one. Failed partitions are listed first."""
@@ -248,44 +243,24 @@ def mirror_page(mirror: MirrorStatus, *, can_change: bool, skip: int = 0) -> Htm
     if any(each.unaccepted_records for _, each in partitions):
         accept = ACCEPT_LOSS.format(mirror.name)
         sentences.append(f"Records were deleted before they were sent. `{accept}` ends the health warning.")
-    events = [(topic.name, each.partition, event) for topic, each in partitions for event in each.events]
-    return page(
-        mirror.name,
-        element("p", element("a", "Mirrors", href="/mirrors"), class_="path"),
-        element("h1", mirror.name),
-        element(
-            "div",
-            problems(sentences) if sentences else None,
-            fact_list(
-                (_other_side(mirror), mirror.bootstrap_servers or UNKNOWN),
-                ("Lag", lag),
-                ("Behind", behind),
-                ("Lost offsets", lost),
-            ),
-            element("h2", "Partitions"),
-            table(columns, [_partition_row(topic, each) for topic, each in partitions])
-            if partitions
-            else element("p", "It copies no topics yet." if not skip else "There are no more.", class_="empty"),
-            _steps(mirror.name, skip, len(partitions), totals.partitions),
-            element("h2", "What the copy lacks") if events else None,
-            table(("Topic", "#Partition", "What happened"), [(t, p, event.text) for t, p, event in events[:ROWS_MAX]])
-            if events
-            else None,
-            _rest(len(events)),
-            element("h2", "Not copied") if mirror.skipped else None,
-            table(
-                ("Kind", "Name", "Why"),
-                [(each.kind, each.name, with_code(each.why)) for each in mirror.skipped[:ROWS_MAX]],
-            )
-            if mirror.skipped
-            else None,
-            _rest(len(mirror.skipped)),
-            id="live",
-            data_refresh=REFRESH_S,
-        ),
-        _change_form(mirror) if can_change and not _is_outgoing(mirror) else None,
-        section="mirrors",
+    events = [(topic.name, each.partition, event.text) for topic, each in partitions for event in each.events]
+    skipped = [(each.kind, each.name, with_code(each.why)) for each in mirror.skipped]
+    other_side = _other_side(mirror), mirror.bootstrap_servers or UNKNOWN
+    empty = "There are no more." if skip else "It copies no topics yet."
+    content = live(
+        problems(sentences),
+        fact_list(other_side, ("Lag", lag), ("Behind", behind), ("Lost offsets", lost)),
+        element("h2", "Partitions"),
+        table(columns, [_partition_row(topic, each) for topic, each in partitions], empty),
+        _steps(mirror.name, skip, len(partitions), totals.partitions),
+        _listed("What the copy lacks", ("Topic", "#Partition", "What happened"), events),
+        _listed("Not copied", ("Kind", "Name", "Why"), skipped),
     )
+    return item_page(mirror.name, "Mirrors", content, None if _is_outgoing(mirror) else _change_form(mirror))
+
+
+def _listed(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) -> Html | None:
+    return join(element("h2", title), table(columns, rows[:ROWS_MAX]), _rest(len(rows))) if rows else None
 
 
 def _rest(count: int) -> Html | None:
@@ -331,19 +306,12 @@ def _partition_row(topic: TopicStatus, each: PartitionStatus) -> Sequence[object
 
 
 def _change_form(mirror: MirrorStatus) -> Html:
-    return element(
-        "details",
-        element("summary", "Pause, resume or promote"),
-        element(
-            "form",
-            labelled("What", select("action", ACTIONS.items(), "")),
-            labelled("Topics (regular expression)", text_field("topics", placeholder=".*")),
-            element("button", "Preview"),
-            action=address("mirrors", mirror.name, "change"),
-            class_="fields",
-        ),
-        class_="action",
+    content = preview_form(
+        address("mirrors", mirror.name, "change"),
+        labelled("What", select("action", ACTIONS.items(), "")),
+        labelled("Topics (regular expression)", text_field("topics", placeholder=".*")),
     )
+    return folded_change("Pause, resume or promote", content)
 
 
 def plan_page(plan: MirrorPlan) -> Html:
@@ -361,8 +329,6 @@ def _effect(plan: MirrorPlan) -> Effect:
         # The messages have numbers that move. A further message is a further loss.
         basis=[plan.concerned, len(plan.messages)],
         counts=plan.messages,
-        amount=plan.lag or 0,
-        is_estimate=True,
         notes=plan.refusals,
         details=join(
             element("p", concerned), element("ul", *[element("li", each) for each in plan.concerned[:ROWS_MAX]])

@@ -1,4 +1,4 @@
-"""How pages run the operations of `broker/operations/`, and show their plans."""
+"""How pages run the operations of `broker/operations/`."""
 
 from __future__ import annotations
 
@@ -6,15 +6,13 @@ from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, InvalidArgument, TimedOut, Unreachable
-from millstream.broker.extensions.console.confirmation import Effect
 from millstream.broker.extensions.console.gateway.visitor import Visitor, refusal
 from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.network.http import HttpError
-from millstream.broker.operations.plan import Plan
 from millstream.protocol import KafkaError
 
 T = TypeVar("T")
@@ -37,10 +35,3 @@ async def run_operation(visitor: Visitor, work: Callable[[Client], T], timeout_s
         raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, str(error)) from None
     except ClientError as error:
         raise HttpError(HTTPStatus.CONFLICT, str(error)) from None
-
-
-def effect_of(plan: Plan, button: str, **others: Any) -> Effect | None:
-    """The confirmation of a plan. None if it loses nothing. `others` are further fields of `Effect`."""
-    if not plan.losses:
-        return None
-    return Effect(title=plan.title, button=button, losses=plan.losses, counts=plan.counts, notes=plan.notes, **others)

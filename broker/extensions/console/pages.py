@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
@@ -32,7 +32,7 @@ from millstream.broker.extensions.console.groups.group_pages import (
     refused_reset_page,
     reset_page,
 )
-from millstream.broker.extensions.console.groups.group_views import GroupReader, HighestLags
+from millstream.broker.extensions.console.groups.group_views import GroupReader, HighestLags, group_causes
 from millstream.broker.extensions.console.groups.queue_page import Redriver, queue_page, queue_view
 from millstream.broker.extensions.console.messages.line_sending import LineSender
 from millstream.broker.extensions.console.messages.messages import (
@@ -110,20 +110,10 @@ class _Overview:
     behind: HighestLags
 
 
-@dataclass(frozen=True, slots=True)
-class Visit:
-    """One HTTP request for a page. `rest` has the path segments after the first: ["orders"] for /topics/orders."""
-
-    rest: Sequence[str]
-    query: Parameters
-    visitor: Visitor
-    has_client_left: Callable[[], bool]
-
-
 class Pages:
     def __init__(self, gateway: Gateway) -> None:
         self._gateway = gateway
-        self.can_change, self.slices, self.logs = gateway.can_change, gateway.slices, gateway.logs
+        self.slices, self.logs = gateway.slices, gateway.logs
         self.duplicates = Duplicates()
         self.redriver = Redriver()
         self.move_limits = MoveLimits(self.slices)
@@ -137,20 +127,6 @@ class Pages:
         # A download holds the records of one fetch response until its client has read them.
         self.downloads = asyncio.Semaphore(readers)
         self._last: _Overview | None = None
-        # The function for each first part of the path. It returns None if there is no such page.
-        self._sections: dict[str, Callable[[Visit], Awaitable[Found | None]]] = {
-            "": self._find_overview,
-            "nodes": self._find_node,
-            "topics": self._find_topic,
-            "groups": self._find_group,
-            "transactions": self._find_transactions,
-            "schemas": self._find_schema,
-            "connect": self._find_connector,
-            "mirrors": self._find_mirror,
-            "moves": self._find_moves,
-            "search": self._find_matches,
-            "access": self._find_access,
-        }
 
     def stop(self) -> None:
         self._gateway.traffic.stop()
@@ -161,149 +137,91 @@ class Pages:
         self, path: Sequence[str], query: Parameters, visitor: Visitor, has_client_left: Callable[[], bool]
     ) -> Found:
         """What an address shows. Raises HttpError."""
-        section, *rest = path
-        if section in self._sections:
-            found = await self._sections[section](Visit(rest, query, visitor, has_client_left))
-            if found is not None:
+        match path:
+            case [""]:
+                return await self._start_page(visitor)
+            case ["nodes", number]:
+                return await self._node(number, visitor)
+            case ["topics", name]:
+                return await self._topic(self.topic_image(name, visitor), query, visitor, has_client_left)
+            case ["search"]:
+                matches = await search(visitor, query.get("q", ""), self.slices)
+                return Found([matches], partial(search_page, matches, query.get("q", "")))
+        for find in (self._of_topics, self._of_groups, self._of_cluster, _of_services):
+            if (found := await find(path, query, visitor)) is not None:
                 return found
         raise HttpError(HTTPStatus.NOT_FOUND, "there is no such page")
 
-    async def _find_overview(self, visit: Visit) -> Found | None:
-        if visit.rest:
-            return None
-        totals, behind = await self._overview(visit.visitor)
-        traffic = self._gateway.traffic.visit()
-        if traffic and (traffic[-1].sync_ms or 0) > SLOW_SYNC_MS:
-            totals.problems.append(f"Producers wait {traffic[-1].sync_ms:.0f} ms for each sync to disk.")
-        return Found([totals, behind], partial(overview_page, totals, traffic, behind))
-
-    async def _find_node(self, visit: Visit) -> Found | None:
-        if len(visit.rest) != 1:
-            return None
-        [number] = visit.rest
-        nodes = [each for each in await self._gateway.totals.nodes() if str(each.node_id) == number]
-        if not nodes:
-            raise HttpError(HTTPStatus.NOT_FOUND, f"there is no node {number}")
-        details = await node_details(visit.visitor, nodes[0], self.slices)
-        return Found([details], partial(node_page, details, can_change=self.can_change))
-
-    async def _find_topic(self, visit: Visit) -> Found | None:
-        visitor, query = visit.visitor, visit.query
-        match visit.rest:
-            case []:
+    async def _of_topics(self, path: Sequence[str], query: Parameters, visitor: Visitor) -> Found | None:
+        match path:
+            case ["topics"]:
                 wanted = topic_query(query)
                 topics = await topic_list(visitor, wanted, self.logs, self.slices)
-                return Found([topics], partial(topics_page, topics, wanted, can_change=self.can_change))
-            case [name]:
-                return await self._topic(self.topic_image(name, visitor), visit)
-            case [name, "send"]:
-                topic = self.topic_image(name, visitor)
-                message = await new_message(visitor, topic, query)
+                return Found([topics], partial(topics_page, topics, wanted))
+            case ["topics", name, "send"]:
+                message = await new_message(visitor, self.topic_image(name, visitor), query)
                 return Found([message], partial(sending_page, message))
-            case [name, "groups"]:
+            case ["topics", name, "groups"]:
                 readers = await self.groups.of_topic(visitor, self.topic_image(name, visitor).name)
                 return Found([readers], partial(topic_groups_page, name, readers))
-            case [name, "deletion"]:
+            case ["topics", name, "deletion"]:
                 topic = self.topic_image(name, visitor)
                 deletion = await preview_deletion(visitor, topic, query)
                 return Found([DeletionView.of(deletion, name)], partial(deletion_page, deletion, topic))
         return None
 
-    async def _find_group(self, visit: Visit) -> Found | None:
-        visitor, query = visit.visitor, visit.query
-        match visit.rest:
-            case []:
+    async def _of_groups(self, path: Sequence[str], query: Parameters, visitor: Visitor) -> Found | None:
+        match path:
+            case ["groups"]:
                 text = query.get("filter", "")
                 groups = await self.groups.read(visitor, text)
                 return Found([groups], partial(groups_page, groups, text=text))
-            case [name]:
-                group, found, causes = await self.groups.explain(visitor, name)
+            case ["groups", name]:
+                notes: list[str] = []
+                group = await self.groups.find(visitor, name, notes)
+                causes = await group_causes(visitor, group, notes)
                 history = self.groups.history.of(visitor.principal, name)
-                return Found(
-                    [group, causes], partial(group_page, group, found, causes, history, can_change=self.can_change)
-                )
-            case [name, "queue"]:
-                group, _ = await self.groups.find(visitor, name)
-                queue = await queue_view(visitor, group, self.redriver)
-                return Found([queue], partial(queue_page, queue, can_change=self.can_change))
-            case [name, "reset"]:
+                return Found([group, causes], partial(group_page, group, notes, causes, history))
+            case ["groups", name, "queue"]:
+                queue = await queue_view(visitor, await self.groups.find(visitor, name), self.redriver)
+                return Found([queue], partial(queue_page, queue))
+            case ["groups", name, "reset"]:
                 return await self._reset(name, query, visitor)
         return None
 
-    async def _find_transactions(self, visit: Visit) -> Found | None:
-        if visit.rest:
-            return None
-        text = visit.query.get("filter", "")
-        ids, blocking = await asyncio.gather(transaction_list(visit.visitor, text), self.blocking.read(visit.visitor))
-        return Found([ids, blocking], partial(transactions_page, ids, blocking, text, can_change=self.can_change))
-
-    async def _find_schema(self, visit: Visit) -> Found | None:
-        ask = visit.visitor.registry_to_read()
-        match visit.rest:
-            case []:
-                text = visit.query.get("filter", "")
-                subjects = await subject_list(ask, text)
-                return Found([subjects], partial(schemas_page, subjects, text, can_change=self.can_change))
-            case [subject]:
-                versions = await subject_versions(ask, subject, visit.query)
-                return Found([versions], partial(subject_page, versions, can_change=self.can_change))
+    async def _of_cluster(self, path: Sequence[str], query: Parameters, visitor: Visitor) -> Found | None:
+        text = query.get("filter", "")
+        match path:
+            case ["transactions"]:
+                ids, blocking = await asyncio.gather(transaction_list(visitor, text), self.blocking.read(visitor))
+                return Found([ids, blocking], partial(transactions_page, ids, blocking, text))
+            case ["moves"]:
+                moves = await running_moves(visitor, self._move_progress, self.slices)
+                return Found([moves], partial(moves_page, moves))
+            case ["moves", "plan"]:
+                planned = await plan_moves(visitor, query, self.logs, self.slices)
+                return Found([planned], partial(move_plan_page, planned, await move_effect(visitor, planned)))
+            case ["access"]:
+                access = await access_view(visitor)
+                return Found([access], partial(access_page, access, text))
+            case ["access", "acl"]:
+                acl = await acl_details(visitor, query)
+                return Found([acl], partial(acl_page, acl))
         return None
 
-    async def _find_connector(self, visit: Visit) -> Found | None:
-        clusters = visit.visitor.connectors_to_read()
-        match visit.rest:
-            case []:
-                connectors = await clusters.read()
-                return Found([connectors], partial(connect_page, connectors, can_change=self.can_change))
-            case [cluster]:
-                choices = await clusters.choices(cluster, visit.query.get("class", ""))
-                return Found([choices], partial(creation_page, choices))
-            case [cluster, name]:
-                connector = await clusters.find(cluster, name)
-                return Found([connector], partial(connector_page, connector, can_change=self.can_change))
-        return None
+    async def _start_page(self, visitor: Visitor) -> Found:
+        totals, behind = await self._overview(visitor)
+        traffic = self._gateway.traffic.visit()
+        if traffic and (traffic[-1].sync_ms or 0) > SLOW_SYNC_MS:
+            totals.problems.append(f"Producers wait {traffic[-1].sync_ms:.0f} ms for each sync to disk.")
+        return Found([totals, behind], partial(overview_page, totals, traffic, behind))
 
-    async def _find_mirror(self, visit: Visit) -> Found | None:
-        match visit.rest:
-            case []:
-                mirrors, sites = await mirror_list(visit.visitor), await site_list(visit.visitor)
-                return Found([MirrorList(mirrors, sites)], partial(mirrors_page, mirrors, sites))
-            case [name]:
-                skip = whole_number(visit.query, "skip") or 0
-                [mirror] = await mirror_list(visit.visitor, name, skip)
-                shown = partial(mirror_page, mirror, can_change=self.can_change, skip=skip)
-                return Found([MirrorList([mirror])], shown)
-            case [name, "change"]:
-                change = await plan_change(visit.visitor, name, visit.query)
-                return Found([change], partial(plan_page, change))
-        return None
-
-    async def _find_moves(self, visit: Visit) -> Found | None:
-        match visit.rest:
-            case []:
-                moves = await running_moves(visit.visitor, self._move_progress, self.slices)
-                return Found([moves], partial(moves_page, moves, can_change=self.can_change))
-            case ["plan"]:
-                planned = await plan_moves(visit.visitor, visit.query, self.logs, self.slices)
-                return Found([planned], partial(move_plan_page, planned, await move_effect(visit.visitor, planned)))
-        return None
-
-    async def _find_matches(self, visit: Visit) -> Found | None:
-        if visit.rest:
-            return None
-        text = visit.query.get("q", "")
-        matches = await search(visit.visitor, text, self.slices)
-        return Found([matches], partial(search_page, matches, text))
-
-    async def _find_access(self, visit: Visit) -> Found | None:
-        match visit.rest:
-            case []:
-                access, text = await access_view(visit.visitor), visit.query.get("filter", "")
-                return Found([access], partial(access_page, access, text, can_change=self.can_change))
-            case ["acl"]:
-                acl = await acl_details(visit.visitor, visit.query)
-                return Found([acl], partial(acl_page, acl, can_change=self.can_change))
-        return None
+    async def _node(self, number: str, visitor: Visitor) -> Found:
+        nodes = [each for each in await self._gateway.totals.nodes() if str(each.node_id) == number]
+        if not nodes:
+            raise HttpError(HTTPStatus.NOT_FOUND, f"there is no node {number}")
+        details = await node_details(visitor, nodes[0], self.slices)
+        return Found([details], partial(node_page, details))
 
     async def _overview(self, visitor: Visitor) -> tuple[Overview, HighestLags]:
         """The totals and the groups with the highest lag. In a large cluster they take long, so they are cached."""
@@ -325,12 +243,14 @@ class Pages:
             raise HttpError(HTTPStatus.NOT_FOUND, f"there is no topic {name}")
         return topic
 
-    async def _topic(self, topic: TopicImage, visit: Visit) -> Found:
-        time, until = visit.query.get("time", ""), visit.query.get("until", "")
-        query, visitor = message_query({**visit.query, "time": "", "until": ""}), visit.visitor
+    async def _topic(
+        self, topic: TopicImage, given: Parameters, visitor: Visitor, has_client_left: Callable[[], bool]
+    ) -> Found:
+        time, until = given.get("time", ""), given.get("until", "")
+        query = message_query({**given, "time": "", "until": ""})
         refusals: list[HttpError] = []
         try:
-            query = message_query(visit.query)
+            query = message_query(given)
         except HttpError as error:  # the page keeps a mistyped time, so that it can be corrected
             refusals.append(error)
         if query.partition is not None and query.partition >= len(topic.partitions):
@@ -342,7 +262,7 @@ class Pages:
             if not visitor.may(READ_TOPIC, topic.name):
                 return Messages(notes=["You may not read the messages of this topic."])
             try:
-                return await self.read(topic, query, visit.has_client_left, visitor)
+                return await self.read(topic, query, has_client_left, visitor)
             except HttpError as error:  # the page keeps the search, so that it can be corrected
                 refusals.append(error)
                 return Messages(notes=[as_sentence(str(error))])
@@ -353,7 +273,7 @@ class Pages:
         copying = self.duplicates.progress(topic)
         if copying is not None and visitor.may(DESCRIBE_TOPIC, copying.source):
             details = dataclasses.replace(details, copying=copying)
-        page = partial(topic_page, details, messages, query, time=time, until=until, can_change=self.can_change)
+        page = partial(topic_page, details, messages, query, time=time, until=until)
         return Found([details, messages], page, next(iter(refusals), None))
 
     async def read(
@@ -369,7 +289,7 @@ class Pages:
                 raise HttpError(HTTPStatus.BAD_REQUEST, error.message) from None
 
     async def _reset(self, name: str, query: Parameters, visitor: Visitor) -> Found:
-        group, _ = await self.groups.find(visitor, name)
+        group = await self.groups.find(visitor, name)
         refused = partial(refused_reset_page, group, query)
         try:
             preview = await preview_reset(visitor, group, query)
@@ -383,3 +303,35 @@ class Pages:
             preview.notes.append(as_sentence(reason))
             return Found([preview.view()], partial(refused, reason))
         return Found([preview.view()], partial(reset_page, preview, group, query))
+
+
+async def _of_services(path: Sequence[str], query: Parameters, visitor: Visitor) -> Found | None:
+    """The pages of the schema registry, Kafka Connect and mirrors."""
+    match path:
+        case ["schemas"]:
+            text = query.get("filter", "")
+            subjects = await subject_list(visitor.registry_to_read(), text)
+            return Found([subjects], partial(schemas_page, subjects, text))
+        case ["schemas", subject]:
+            versions = await subject_versions(visitor.registry_to_read(), subject, query)
+            return Found([versions], partial(subject_page, versions))
+        case ["connect"]:
+            connectors = await visitor.connectors_to_read().read()
+            return Found([connectors], partial(connect_page, connectors))
+        case ["connect", cluster]:
+            choices = await visitor.connectors_to_read().choices(cluster, query.get("class", ""))
+            return Found([choices], partial(creation_page, choices))
+        case ["connect", cluster, name]:
+            connector = await visitor.connectors_to_read().find(cluster, name)
+            return Found([connector], partial(connector_page, connector))
+        case ["mirrors"]:
+            mirrors, sites = await mirror_list(visitor), await site_list(visitor)
+            return Found([MirrorList(mirrors, sites)], partial(mirrors_page, mirrors, sites))
+        case ["mirrors", name]:
+            skip = whole_number(query, "skip") or 0
+            [mirror] = await mirror_list(visitor, name, skip)
+            return Found([MirrorList([mirror])], partial(mirror_page, mirror, skip=skip))
+        case ["mirrors", name, "change"]:
+            change = await plan_change(visitor, name, query)
+            return Found([change], partial(plan_page, change))
+    return None

@@ -5,10 +5,12 @@ The functions that read them raise HttpError if a parameter is wrong."""
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from http import HTTPStatus
-from typing import TypeVar
+from typing import Annotated, TypeVar
+
+import msgspec
 
 from millstream.broker.extensions.console.cluster.cluster_views import SORT_KEYS, TopicQuery
 from millstream.broker.extensions.console.messages.chosen_fields import FIELDS_MAX
@@ -24,20 +26,23 @@ from millstream.broker.text.number_types import NumberType
 from millstream.broker.text.times import check_milliseconds, iso_milliseconds
 
 OFFSET_MAX = 2**63 - 1
+# The largest replication factor and number of partitions that fit into the fields of a request.
+INT16_MAX, INT32_MAX = 2**15 - 1, 2**31 - 1
 _OFF = ("", "false", "0", "no", "off")
 _ON = ("true", "1", "yes", "on")
 
 Parameters = Mapping[str, str]
 Choice = TypeVar("Choice", bound=str)
+T = TypeVar("T")
+# The number of a partition or node, and an offset, in a field with JSON.
+Index = Annotated[int, msgspec.Meta(ge=0, le=INT32_MAX)]
+Offset = Annotated[int, msgspec.Meta(ge=0, le=OFFSET_MAX)]
 
 
 def topic_query(parameters: Parameters) -> TopicQuery:
-    sort = next((key for key in SORT_KEYS if key == parameters.get("sort", "name")), None)
-    if sort is None:
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"sort must be one of {', '.join(SORT_KEYS)}")
     return TopicQuery(
         parameters.get("filter", ""),
-        sort,
+        one_of(parameters, "sort", SORT_KEYS, SORT_KEYS[0]),
         parameters.get("order") == "desc",
         is_checked(parameters, "internal"),
         whole_number(parameters, "skip") or 0,
@@ -46,7 +51,7 @@ def topic_query(parameters: Parameters) -> TopicQuery:
 
 def message_query(parameters: Parameters) -> MessageQuery:
     key_type, value_type = _number_type(parameters, "key_type"), _number_type(parameters, "value_type")
-    shown_as = Format(_one_of(parameters, "as", list(CHOICES)))
+    shown_as = one_of(parameters, "as", CHOICES, Format.AUTO)
     return MessageQuery(
         partition=whole_number(parameters, "partition"),
         offset=whole_number(parameters, "offset"),
@@ -81,7 +86,7 @@ def _condition(
     parameters: Parameters, key_type: NumberType | None, value_type: NumberType | None, shown_as: Format
 ) -> Condition | None:
     text, key_text = parameters.get("find", ""), parameters.get("key", "")
-    place = _one_of(parameters, "find_in", [*Place, "exact_key"])
+    place = one_of(parameters, "find_in", [*Place, "exact_key"], Place.ANYWHERE.value)
     if place == "exact_key":
         if text and key_text:
             raise HttpError(HTTPStatus.BAD_REQUEST, "use either key or find_in=exact_key")
@@ -94,11 +99,11 @@ def _condition(
 
 
 def _number_type(parameters: Parameters, name: str) -> NumberType | None:
-    return NumberType(_one_of(parameters, name, list(NumberType))) if parameters.get(name) else None
+    return one_of(parameters, name, list(NumberType)) if parameters.get(name) else None
 
 
 def chosen_partitioner(parameters: Parameters) -> Partitioner | None:
-    return Partitioner(_one_of(parameters, "partitioner", list(Partitioner))) if parameters.get("partitioner") else None
+    return one_of(parameters, "partitioner", list(Partitioner)) if parameters.get("partitioner") else None
 
 
 def _field_paths(parameters: Parameters) -> tuple[str, ...]:
@@ -187,9 +192,16 @@ def _positions(parameters: Parameters, name: str) -> dict[int, int]:
         ) from None
 
 
-def _one_of(parameters: Parameters, name: str, choices: list[str]) -> str:
-    """The value of a parameter that allows only `choices`. The first one is the default."""
-    found = parameters.get(name) or choices[0]
-    if found not in choices:
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} must be one of {', '.join(choices)}")
-    return found
+def one_of(parameters: Parameters, name: str, choices: Collection[Choice], default: Choice | None = None) -> Choice:
+    """The value of a parameter that allows only `choices`. Without a `default`, it is required."""
+    for choice in choices:
+        if choice == (parameters.get(name) or default):
+            return choice
+    raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} must be one of {', '.join(choices)}")
+
+
+def json_field(parameters: Parameters, name: str, kind: type[T], example: str) -> T:
+    try:
+        return msgspec.json.decode(parameters.get(name, ""), type=kind)
+    except msgspec.DecodeError as error:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} must look like {example}: {error}") from None

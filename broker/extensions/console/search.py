@@ -6,9 +6,12 @@ import asyncio
 import re
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
+from functools import partial
 from heapq import nsmallest
+from itertools import chain
 
 from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.extensions.console.access.access import all_users
 from millstream.broker.extensions.console.gateway.nodes import ask_coordinators
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.groups.group_views import group_names
@@ -18,7 +21,6 @@ from millstream.broker.metadata import CONSUMER_OFFSETS, SCHEMAS
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import DESCRIBE_CLUSTER, READ_TOPIC
-from millstream.protocol.messages.scram import DescribeUserScramCredentialsRequest
 
 MATCHES_PER_KIND = 6
 TEXT_CHARACTERS_MAX = 250
@@ -50,19 +52,19 @@ async def search(visitor: Visitor, text: str, slices: Slices) -> Matches:
         return Matches([], [])
     notes: list[str] = []
 
+    async def best(kind: str, names: Iterable[str], link: Callable[[str], str]) -> list[Match]:
+        return [Match(kind, name, link(name)) for name in await slices.run(_best(names, text))]
+
     async def topics() -> list[Match]:
         names = (topic.name for topic in await slices.run(visitor.view.topics()))
-        found = await slices.run(_best(names, text))
-        return [Match("topic", name, address("topics", name)) for name in found]
+        return await best("topic", names, partial(address, "topics"))
 
     async def groups() -> list[Match]:
         async def ask_node(_: int, peer: PeerConnection) -> list[str]:
             return await group_names(visitor, peer)
 
         of_nodes = await ask_coordinators(visitor, CONSUMER_OFFSETS, ask_node, "Groups", notes, TIMEOUT_S)
-        names = [name for found in of_nodes for name in found]
-        found = await slices.run(_best(names, text))
-        return [Match("group", name, address("groups", name)) for name in found]
+        return await best("group", chain(*of_nodes), partial(address, "groups"))
 
     async def schemas() -> list[Match]:
         ask = visitor.registry_to_read() if visitor.may(READ_TOPIC, SCHEMAS) else None
@@ -71,16 +73,14 @@ async def search(visitor: Visitor, text: str, slices: Slices) -> Matches:
         subjects = await ask("/subjects", "")
         if subjects is None:
             notes.append("Schemas are missing: the schema registry did not answer.")
-        found = await slices.run(_best(subjects or [], text))
-        return [Match("schema", name, address("schemas", name)) for name in found]
+        return await best("schema", subjects or [], partial(address, "schemas"))
 
     async def users() -> list[Match]:
         try:
-            response = await visitor.call(DescribeUserScramCredentialsRequest(users=None))
+            names = [user.name for user in await all_users(visitor)]
         except HttpError:
             return []  # the visitor may not see them
-        found = await slices.run(_best([user.user for user in response.results], text))
-        return [Match("user", name, address("access", filter=name)) for name in found]
+        return await best("user", names, lambda name: address("access", filter=name))
 
     async def connectors() -> list[Match]:
         if not visitor.may(DESCRIBE_CLUSTER):
@@ -104,13 +104,7 @@ async def search(visitor: Visitor, text: str, slices: Slices) -> Matches:
             notes.append(f"{kind} are missing: they took longer than {TIMEOUT_S:.0f} second.")
             return []
 
-    found = await asyncio.gather(
-        topics(),
-        groups(),
-        limited("Schemas", schemas),
-        limited("Users", users),
-        connectors(),
-    )
+    found = await asyncio.gather(topics(), groups(), limited("Schemas", schemas), limited("Users", users), connectors())
     return Matches([match for matches in found for match in matches], notes)
 
 

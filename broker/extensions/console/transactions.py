@@ -12,10 +12,10 @@ from millstream.broker.extensions.console.rendering.html import Html, element
 from millstream.broker.extensions.console.rendering.layout import (
     NONE,
     REFRESH_S,
-    filter_field,
+    filter_form,
     found_line,
+    list_page,
     nothing,
-    page,
     problems,
     table,
 )
@@ -97,7 +97,7 @@ def _view(state: TransactionState, node_id: int) -> TransactionView:
     )
 
 
-def transactions_page(view: TransactionList, blocking: BlockingList, text: str, *, can_change: bool) -> Html:
+def transactions_page(view: TransactionList, blocking: BlockingList, text: str) -> Html:
     if view.transactions:
         columns = (
             "Transactional id",
@@ -112,21 +112,19 @@ def transactions_page(view: TransactionList, blocking: BlockingList, text: str, 
     else:
         reason = "No transactional id has this text." if text else "The coordinators know no transactional id."
         content = nothing(reason, is_partial=bool(view.notes))
-    return page(
+    return list_page(
         "Transactions",
-        element("h1", "Transactions"),
-        element("form", filter_field(text, "Filter transactional ids"), class_="bar", role="search", data_live=True),
+        filter_form(text, "Filter transactional ids"),
         found_line(len(view.transactions), len(view.transactions), "transactional id", view.notes),
         element(
             "div",
-            blocking_section(blocking, can_change=can_change),
+            blocking_section(blocking),
             element("h2", "Transactional ids"),
             problems(view.notes),
             content,
             id="results",
             data_refresh=REFRESH_S,
         ),
-        section="transactions",
     )
 
 

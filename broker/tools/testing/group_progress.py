@@ -7,15 +7,15 @@ from dataclasses import dataclass
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
-from millstream.broker.client.groups import GroupDescription, describe_group, list_groups
+from millstream.broker.client.groups import GroupDescription, find_group, list_groups
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
 from millstream.broker.client.share_groups import describe_queue, share_offsets
+from millstream.broker.health.group_causes import find_causes
 from millstream.broker.health.groups import REBALANCING, start_text
 from millstream.broker.text.topic_names import name_some
-from millstream.broker.tools.cli.groups.lag_causes import explain
 from millstream.broker.tools.cli.options import did_you_mean
 from millstream.broker.tools.testing.topic_records import missing_topic
-from millstream.protocol import ErrorCode, KafkaError, TopicPartition
+from millstream.protocol import TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
 
 # Enough for many transaction markers. A fetch returns at least one batch, whatever its size.
@@ -50,9 +50,7 @@ def why_not_at_end(client: Client, group: str, topics: Sequence[str]) -> str:
     places = [_place(key, lag.positions[key], end) for key, end in lag.unread.items()]
     found = name_some(places) or ("it has no lag so far" if lag.positions else "it has no partitions and no offsets")
     is_paused = lag.group.protocol_type == SHARE_PROTOCOL and describe_queue(client, group).is_paused
-    causes = [
-        each.text for each in explain(client, lag.group, lag.positions, list(lag.unread), is_paused=is_paused).causes
-    ]
+    causes = [each.text for each in find_causes(client, lag.group, lag.positions, [*lag.unread], is_paused=is_paused)]
     if lag.unread and not causes:
         causes.append("Its members have not finished these records, or have not committed them.")
     if any(lag.positions[key] is None for key in lag.unread):
@@ -67,7 +65,7 @@ def _place(key: TopicPartition, position: int | None, end: int) -> str:
 
 def _lag(client: Client, name: str, topics: Sequence[str]) -> _Lag | None:
     """None if the group does not exist."""
-    if (group := _described(client, name)) is None:
+    if (group := find_group(client, name)) is None:
         return None
     known: Mapping[TopicPartition, int | None]
     if group.protocol_type == SHARE_PROTOCOL:
@@ -83,15 +81,6 @@ def _lag(client: Client, name: str, topics: Sequence[str]) -> _Lag | None:
     positions = {(topic, index): known.get((topic, index)) for topic in wanted for index in range(counts.get(topic, 0))}
     unread = _unread(client, {key: at for key, at in positions.items() if key not in finished})
     return _Lag(group, positions, unread, sorted(set(topics or group.subscribed) - counts.keys()))
-
-
-def _described(client: Client, name: str) -> GroupDescription | None:
-    try:
-        return describe_group(client, name)
-    except KafkaError as error:
-        if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
-            raise
-        return None
 
 
 def _unread(client: Client, positions: Mapping[TopicPartition, int | None]) -> dict[TopicPartition, int]:

@@ -17,6 +17,7 @@ from millstream.broker.config.move_throttles import THROTTLED_RATES, THROTTLED_R
 from millstream.broker.extensions.backup.restoring import with_replicas_on
 from millstream.broker.extensions.console.cluster import move_limits
 from millstream.broker.extensions.console.cluster.moves_page import RunningMoves, moves_page
+from millstream.broker.extensions.console.rendering.layout import read_only
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta, decode_snapshot, encode_snapshot
 from millstream.broker.operations.move_throttles import MoveThrottle, remove_throttles
 from millstream.broker.operations.placement import Move
@@ -242,7 +243,7 @@ def test_page_refreshes_its_throttle_and_offers_to_drain_a_stopped_node(node):
 
 
 def test_reader_sees_the_throttle():
-    page = str(moves_page(RunningMoves([], 0, [1], 1000, []), can_change=False))
+    page = read_only(moves_page(RunningMoves([], 0, [1], 1000, [])))
 
     assert ("limited to 1.0 KB per second" in page, "Remove the limit" in page) == (True, False)
 

@@ -7,8 +7,7 @@ import textwrap
 
 from support.permissions.route_rows import CONSOLE_ROWS, REGISTRY_ROWS
 
-from millstream.broker.extensions.console import actions, console
-from millstream.broker.extensions.console.pages import Pages
+from millstream.broker.extensions.console import actions, console, pages
 from millstream.broker.extensions.schemas import http_port, routes
 
 SEGMENT = "/[^/]+"
@@ -45,15 +44,13 @@ def without_row(expressions, rows):
 
 
 def test_every_route_of_the_console_has_a_row():
-    sections = re.findall(r'"([\w-]*)": self\.(\w+),', inspect.getsource(Pages.__init__))
     found = documented_by(console, "GET") + documented_by(actions, "POST")
     found += routed_by(actions.change, "POST ") + routed_by(actions._change_topic, f"POST /topics{SEGMENT}")
     found += [f"POST /access/{'/'.join(path)}" for path in actions.ACCESS]
-    for section, method in sections:
-        found += routed_by(getattr(Pages, method), f"GET /{section}".rstrip("/"))
+    shown = [each.rstrip("/") for each in routed_by(pages, "GET ")]
 
-    assert sections
-    assert without_row(found, CONSOLE_ROWS) == []
+    assert "GET /access/acl" in shown
+    assert without_row(found + shown, CONSOLE_ROWS) == []
 
 
 def test_every_route_of_the_registry_has_a_row():

@@ -75,3 +75,33 @@ class Tab:
         clicked = "page.getByText(%s, { exact: true }).first().click()"
         saved = "async ([file]) => ((await file.failure()) ? null : file.path())"
         return self.run(f"Promise.all([page.waitForEvent('download'), {clicked}]).then({saved})", text)
+
+
+class UserTab:
+    """A further tab in the browser of `tab`, which hides those before it. Playwright's own pages are never hidden."""
+
+    def __init__(self, tab, url):
+        self._tab = tab
+        tab.run("(page.protocol ??= page.context().browser().newBrowserCDPSession()).then(() => {})")
+        self._target = self._send("Target.createTarget", {"url": url})
+        self._session = self._send("Target.attachToTarget", self._target)
+
+    def show(self):
+        self._send("Target.activateTarget", self._target)
+
+    def close(self):
+        self._send("Target.closeTarget", self._target)
+
+    def evaluate(self, expression):
+        """The result of JavaScript in this tab. None if it fails, as it does while the page loads."""
+        message = json.dumps({"id": 1, "method": "Runtime.evaluate", "params": {"expression": expression}})
+        answer = self._tab.run(
+            "page.protocol.then((protocol) => new Promise((resolve) => {"
+            "protocol.once('Target.receivedMessageFromTarget', resolve);"
+            "protocol.send('Target.sendMessageToTarget', %s); }))",
+            {**self._session, "message": message},
+        )
+        return json.loads(answer["message"]).get("result", {}).get("result", {}).get("value")
+
+    def _send(self, method, parameters):
+        return self._tab.run("page.protocol.then((protocol) => protocol.send(%s, %s))", method, parameters)

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Awaitable
 from dataclasses import dataclass, field
 from http import HTTPStatus
+from typing import TypeVar
 
 from millstream.broker.client.quotas import ENTITY_TYPES
 from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, describe_users
@@ -23,21 +24,15 @@ from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.rendering.layout import spaced
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.access import AccessChange
-from millstream.broker.security import (
-    ALTER_CLUSTER,
-    SCRAM_MECHANISMS,
-    QuotaKey,
-)
+from millstream.broker.security import ALTER_CLUSTER, SCRAM_MECHANISMS
 from millstream.broker.text.printing import count_text
-from millstream.protocol.messages.quotas import (
-    DescribeClientQuotasRequest,
-)
-from millstream.protocol.messages.scram import (
-    DescribeUserScramCredentialsRequest,
-)
+from millstream.protocol.messages.quotas import DescribeClientQuotasRequest
+from millstream.protocol.messages.scram import DescribeUserScramCredentialsRequest
 
 # A number as the table of quotas prints it.
 _GROUPED = re.compile(r"[1-9][0-9]{0,2}(,[0-9]{3})+(\.[0-9]+)?")
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,32 +67,34 @@ class AccessView:
 
 async def access_view(visitor: Visitor) -> AccessView:
     view = AccessView(visitor.view.has_authorizer)
-    names = {number: name for name, number in SCRAM_MECHANISMS.items()}
-    for name, load in (("users", _users), ("acls", _acls), ("quotas", _quotas)):
+
+    async def unless_hidden(name: str, loading: Awaitable[list[T]]) -> list[T]:
         try:
-            await load(visitor, view, names)
+            return await loading
         except HttpError as error:
             view.hidden.append(name)
             if f"{error}." not in view.notes:
                 view.notes.append(f"{error}.")
+            return []
+
+    view.users = await unless_hidden("users", all_users(visitor))
+    view.acls = await unless_hidden("acls", all_acls(visitor))
+    view.quotas = await unless_hidden("quotas", _quotas(visitor))
     return view
 
 
-async def _users(visitor: Visitor, view: AccessView, mechanisms: Mapping[int, str]) -> None:
+async def all_users(visitor: Visitor) -> list[UserView]:
     response = await visitor.call(DescribeUserScramCredentialsRequest(users=None))
-    view.users = [
-        UserView(user.user, [mechanisms.get(info.mechanism, str(info.mechanism)) for info in user.credential_infos])
+    names = {number: name for name, number in SCRAM_MECHANISMS.items()}
+    return [
+        UserView(user.user, [names.get(info.mechanism, str(info.mechanism)) for info in user.credential_infos])
         for user in sorted(response.results, key=lambda user: user.user)
     ]
 
 
-async def _acls(visitor: Visitor, view: AccessView, _: object) -> None:
-    view.acls = await all_acls(visitor) if view.has_authorizer else []
-
-
-async def _quotas(visitor: Visitor, view: AccessView, _: object) -> None:
+async def _quotas(visitor: Visitor) -> list[QuotaView]:
     response = await visitor.call(DescribeClientQuotasRequest())
-    view.quotas = [
+    return [
         QuotaView({part.entity_type: part.entity_name for part in entry.entity}, value.key, value.value)
         for entry in response.entries or []
         for value in entry.values
@@ -160,6 +157,3 @@ async def change_quota(visitor: Visitor, form: Form) -> None:
         if present == ([value] if "value" in form else []):
             raise Unchanged(f"{key} has this limit already")
     await run_operation(visitor, plan.apply)
-
-
-QUOTAS = [key.value for key in QuotaKey]

@@ -5,51 +5,45 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import asdict
 from enum import IntEnum
-from functools import partial
 from typing import TypeVar
 
-from millstream.broker.extensions.console.access.access import (
-    QUOTAS,
-    AccessView,
-    QuotaView,
-)
+from millstream.broker.extensions.console.access.access import AccessView, QuotaView
 from millstream.broker.extensions.console.access.permissions import AclDetails, AclView
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import (
     action,
     button,
     deletion,
-    filter_field,
+    filter_form,
     form,
     hidden_fields,
+    item_page,
     labelled,
-    page,
+    list_page,
     problems,
     select,
     spaced,
     table,
     text_field,
+    titled,
 )
-from millstream.broker.security import AclEffect, Operation, PatternType, Resource, word_of
+from millstream.broker.security import AclEffect, Operation, PatternType, QuotaKey, Resource, word_of
 
 ROWS_MAX = 200
 
 T = TypeVar("T")
 
 
-def access_page(view: AccessView, text: str, *, can_change: bool) -> Html:
+def access_page(view: AccessView, text: str) -> Html:
     """Shows the users and permissions that contain `text`."""
     wanted = text.lower()
     users = [user for user in view.users if wanted in user.name.lower()]
     acls = [acl for acl in view.acls if wanted in f"{acl.sentence} {acl.principal}".lower()]
     no_entries = "There are no permissions." if not view.acls else "No permission has this text."
-    return page(
+    return list_page(
         "Access",
-        element("h1", "Access"),
         problems(view.notes),
-        element("form", filter_field(text, "Filter users and permissions"), class_="bar", role="search", data_live=True)
-        if view.users or view.acls
-        else None,
+        filter_form(text, "Filter users and permissions") if view.users or view.acls else None,
         element(
             "div",
             _section(
@@ -59,20 +53,20 @@ def access_page(view: AccessView, text: str, *, can_change: bool) -> Html:
                 lambda user: (
                     spaced(user.name),
                     ", ".join(user.mechanisms),
-                    deletion("Delete", "/access/users/delete", name=user.name) if can_change else None,
+                    deletion("Delete", "/access/users/delete", name=user.name),
                 ),
                 "No user has this text in the name." if view.users else "There are no SCRAM users.",
-                _user_creation() if can_change else None,
+                _user_creation(),
                 is_hidden="users" in view.hidden,
             ),
             _section(
                 "Permissions",
                 ("Permission", "Who", "From", "Effect", "Operation", "Resource"),
-                sorted(acls, key=lambda acl: acl.sentence),
+                acls,
                 _acl_row,
                 no_entries if view.has_authorizer else "This cluster has no authorizer: everybody may do everything.",
-                _permission_creation() if can_change and view.has_authorizer else None,
-                _acl_creation() if can_change and view.has_authorizer else None,
+                _permission_creation() if view.has_authorizer else None,
+                _acl_creation() if view.has_authorizer else None,
                 is_hidden="acls" in view.hidden,
             ),
             id="results",
@@ -81,12 +75,11 @@ def access_page(view: AccessView, text: str, *, can_change: bool) -> Html:
             "Quotas",
             ("For", "Quota", "#Limit", ""),
             view.quotas,
-            partial(_quota_row, can_change=can_change),
+            _quota_row,
             "There are no quotas.",
-            _quota_change() if can_change else None,
+            _quota_change(),
             is_hidden="quotas" in view.hidden,
         ),
-        section="access",
     )
 
 
@@ -100,12 +93,11 @@ def _section(
     is_hidden: bool,
 ) -> Html:
     if is_hidden:
-        return element("section", element("h2", title), element("p", "You may not see them.", class_="empty"))
-    content = table(columns, map(row, items[:ROWS_MAX])) if items else element("p", empty, class_="empty")
+        return titled(title, element("p", "You may not see them.", class_="empty"))
     rest = None
     if len(items) > ROWS_MAX:
         rest = element("p", f"The first {ROWS_MAX} of {len(items):,}. Filter to see others.", class_="quiet")
-    return element("section", element("h2", title), content, rest, *forms)
+    return titled(title, table(columns, map(row, items[:ROWS_MAX]), empty), rest, *forms)
 
 
 def _user_creation() -> Html:
@@ -156,7 +148,7 @@ def _permission_creation() -> Html:
     )
 
 
-def acl_page(view: AclDetails, *, can_change: bool) -> Html:
+def acl_page(view: AclDetails) -> Html:
     """The page of one ACL: what changes if it is deleted, and the forms that change and delete it."""
     acl = view.acl
     fields = _fields(acl)
@@ -167,18 +159,15 @@ def acl_page(view: AclDetails, *, can_change: bool) -> Html:
         button="Change",
         present=asdict(acl),
     )
-    return page(
+    return item_page(
         acl.sentence,
-        element("p", element("a", "Access", href="/access"), class_="path"),
-        element("h1", acl.sentence),
+        "Access",
         element("h2", "Without this permission"),
         element("ul", *[element("li", f"{sentence}.") for sentence in view.changes])
         if view.changes
         else element("p", "Nothing changes: the other permissions have the same effect."),
-        deletion("Delete the permission", "/access/acls/delete", **fields) if can_change else None,
-        element("h2", "Change it") if can_change else None,
-        change if can_change else None,
-        section="access",
+        deletion("Delete the permission", "/access/acls/delete", **fields),
+        titled("Change it", change, data_for="changes"),
     )
 
 
@@ -200,13 +189,13 @@ def _acl_creation() -> Html:
     )
 
 
-def _quota_row(quota: QuotaView, *, can_change: bool) -> tuple[object, ...]:
+def _quota_row(quota: QuotaView) -> tuple[object, ...]:
     entity = ", ".join(
         [f"{kind} {'(default)' if name is None else spaced(name)}" for kind, name in quota.entity.items()]
     )
     fields = {kind: "*" if name is None else name for kind, name in quota.entity.items()}
     # In the form, a user with the name * would mean the default.
-    can_remove = can_change and "*" not in quota.entity.values()
+    can_remove = "*" not in quota.entity.values()
     removal = button("Remove", "/access/quotas", quota=quota.quota, **fields) if can_remove else None
     return entity, quota.quota, f"{quota.value:,}".removesuffix(".0"), removal
 
@@ -221,7 +210,7 @@ def _quota_change() -> Html:
         labelled("User", text_field("user")),
         labelled("Client id", text_field("client-id")),
         labelled("IP address", text_field("ip")),
-        labelled("Quota", select("quota", [(key, key) for key in QUOTAS], "")),
+        labelled("Quota", select("quota", [(key.value, key.value) for key in QuotaKey], "")),
         labelled("Limit", text_field("value", inputmode="decimal", required=True)),
         button="Set",
     )

@@ -9,14 +9,14 @@ from enum import IntEnum
 from http import HTTPStatus
 from typing import TypeVar
 
-from millstream.broker.client.acls import EVERYTHING, describe_request, only
+from millstream.broker.client.acls import only
 from millstream.broker.client.client import Client
-from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.console.access.permission_loss import acl_changes
 from millstream.broker.extensions.console.access.permission_sentences import acls_of, sentence_of
 from millstream.broker.extensions.console.confirmation import Effect, Form, Unchanged, confirm, is_from_page
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.operations import run_operation
+from millstream.broker.extensions.console.parameters import one_of
 from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.access import AccessChange, AccessPlan, LikelyMistake, plan_access
@@ -25,16 +25,13 @@ from millstream.broker.security import (
     DESCRIBE_CLUSTER,
     Acl,
     AclEffect,
-    AclFilter,
     Operation,
     PatternType,
     Resource,
     word_of,
 )
 from millstream.broker.text.printing import with_full_stop
-from millstream.protocol.messages.acls import MATCH, AclDescription, DescribeAclsResource
 
-READ_OR_WRITE = (Operation.READ, Operation.WRITE, Operation.ALL)
 _PARTIAL = "There may be more changes: not all topics and users were examined"
 
 Number = TypeVar("Number", bound=IntEnum)
@@ -63,23 +60,9 @@ class AclDetails:
 
 
 async def all_acls(visitor: Visitor) -> list[AclView]:
-    response = await visitor.call(describe_request(EVERYTHING))
+    acls = visitor.view.whole(DESCRIBE_CLUSTER).acls if visitor.view.has_authorizer else ()
     # On a thread, because writing a sentence for each of thousands of ACLs would block the event loop.
-    return await asyncio.to_thread(
-        lambda: [_acl_view(_acl(acl, found)) for found in response.resources for acl in found.acls]
-    )
-
-
-def _acl(acl: AclDescription, found: DescribeAclsResource) -> Acl:
-    return Acl(
-        resource=Resource(found.resource_type),
-        pattern=PatternType(found.pattern_type),
-        name=found.resource_name,
-        principal=acl.principal,
-        host=acl.host,
-        operation=Operation(acl.operation),
-        effect=AclEffect(acl.permission_type),
-    )
+    return await asyncio.to_thread(lambda: sorted(map(_acl_view, acls), key=lambda acl: acl.sentence))
 
 
 def _acl_view(acl: Acl) -> AclView:
@@ -106,21 +89,6 @@ async def acl_details(visitor: Visitor, form: Form) -> AclDetails:
 def _require_existing(visitor: Visitor, acl: Acl, acls: frozenset[Acl]) -> None:
     if not visitor.view.has_authorizer or acl not in acls:
         raise HttpError(HTTPStatus.NOT_FOUND, "there is no such permission any more")
-
-
-def permissions_of_topic(visitor: Visitor, name: str) -> Steps[list[str] | None]:
-    """The ACLs about reading and writing the topic, as sentences.
-
-    None if the cluster has no authorizer, or if the visitor may not describe the cluster."""
-    if not visitor.view.has_authorizer or not visitor.may(DESCRIBE_CLUSTER):
-        return None
-    affecting = AclFilter(resource=Resource.TOPIC, pattern=MATCH, name=name)
-    found = []
-    for acl in visitor.view.whole(DESCRIBE_CLUSTER).acls:
-        if acl.operation in READ_OR_WRITE and affecting.matches(acl):
-            found.append(sentence_of(acl))
-        yield
-    return sorted(found)
 
 
 async def create_acl(visitor: Visitor, form: Form) -> None:
@@ -214,10 +182,8 @@ def _acl_of(form: Form) -> Acl:
 
 
 def _number(form: Form, name: str, kind: type[Number]) -> Number:
-    for number in kind:
-        if word_of(number) == form.get(name):
-            return number
-    raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} must be one of {', '.join(map(word_of, kind))}")
+    numbers = {word_of(number): number for number in kind}
+    return numbers[one_of(form, name, numbers)]
 
 
 def required(form: Form, name: str) -> str:

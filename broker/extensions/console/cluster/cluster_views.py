@@ -14,16 +14,19 @@ from typing import Any, Literal, TypeVar
 
 from millstream.broker.client.sizes import topic_size
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.extensions.console.access.permissions import permissions_of_topic
+from millstream.broker.extensions.console.access.permission_sentences import sentence_of
 from millstream.broker.extensions.console.gateway.partition_logs import LogReader, PartitionLogs
 from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_SIZES
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.topics.retention import Retention, topic_retention
 from millstream.broker.metadata import NO_LEADER, TopicImage
+from millstream.broker.security import DESCRIBE_CLUSTER, AclFilter, Operation, Resource
 from millstream.protocol.config_numbers import ConfigSource
+from millstream.protocol.messages.acls import MATCH
 
 TOPICS_MAX = 200
 PARTITIONS_MAX = 1_000
+READ_OR_WRITE = (Operation.READ, Operation.WRITE, Operation.ALL)
 
 T = TypeVar("T")
 SortKey = Literal["name", "partitions", "records", "size", "rate", "retention"]
@@ -235,13 +238,28 @@ def _topic_details(visitor: Visitor, topic: TopicImage, logs: PartitionLogs) -> 
             )
         )
         yield
-    permissions = yield from permissions_of_topic(visitor, topic.name)
+    permissions = yield from _permissions_of_topic(visitor, topic.name)
     settings: list[SettingView] = []
     found = visitor.view.topic_settings(topic.name)
     for setting, default in [] if found is None else found.with_defaults():
         settings.append(SettingView(setting.name, setting.value, default.value, setting.source is ConfigSource.TOPIC))
         yield
     return TopicDetails(summary, partitions, settings, permissions, [*visitor.view.doubts(), *logs.notes])
+
+
+def _permissions_of_topic(visitor: Visitor, name: str) -> Steps[list[str] | None]:
+    """The ACLs about reading and writing the topic, as sentences.
+
+    None if the cluster has no authorizer, or if the visitor may not describe the cluster."""
+    if not visitor.view.has_authorizer or not visitor.may(DESCRIBE_CLUSTER):
+        return None
+    affecting = AclFilter(resource=Resource.TOPIC, pattern=MATCH, name=name)
+    found = []
+    for acl in visitor.view.whole(DESCRIBE_CLUSTER).acls:
+        if acl.operation in READ_OR_WRITE and affecting.matches(acl):
+            found.append(sentence_of(acl))
+        yield
+    return sorted(found)
 
 
 def _topic_row(

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from http import HTTPStatus
-from typing import Annotated
 
 import msgspec
 
@@ -21,30 +21,46 @@ from millstream.broker.extensions.console.cluster.move_limits import (
     throttles_of,
 )
 from millstream.broker.extensions.console.cluster.move_progress import MoveProgress, RunningMove
-from millstream.broker.extensions.console.confirmation import Effect, Unchanged, confirm, is_from_page, preview_page
+from millstream.broker.extensions.console.confirmation import (
+    Effect,
+    Unchanged,
+    confirm,
+    effect_of,
+    is_from_page,
+    preview_page,
+)
 from millstream.broker.extensions.console.gateway.partition_logs import LogReader
 from millstream.broker.extensions.console.gateway.permissions import ALTER_CLUSTER_SETTINGS
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.operations import run_operation
-from millstream.broker.extensions.console.parameters import is_checked, whole_number
+from millstream.broker.extensions.console.parameters import (
+    INT16_MAX,
+    INT32_MAX,
+    Index,
+    is_checked,
+    json_field,
+    whole_number,
+)
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
-    REFRESH_S,
     UNKNOWN,
     at_least,
     button,
     duration,
+    folded_change,
     form,
     hidden_fields,
+    item_page,
     labelled,
+    live,
     number_field,
-    page,
+    preview_form,
     select,
     size,
     table,
     text_field,
+    titled,
 )
-from millstream.broker.extensions.console.topics.topic_actions import INT16_MAX, INT32_MAX
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations import moves as operations
@@ -57,9 +73,6 @@ from millstream.broker.text.printing import count_text
 MOVES_MAX = 500
 # The limits to choose from, in bytes per second.
 SPEEDS = (1_000_000, 5_000_000, 10_000_000, 25_000_000, 50_000_000, 100_000_000, 250_000_000)
-
-Partition = Annotated[int, msgspec.Meta(ge=0, le=INT32_MAX)]
-Node = Annotated[int, msgspec.Meta(ge=0, le=INT32_MAX)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,11 +179,8 @@ async def move_partitions(visitor: Visitor, form: Mapping[str, str], limits: Mov
     The form field `replicas` is JSON with the new replicas, or null to cancel: {"orders": {"0": [1, 2], "1": null}}.
     With the field `keep_number`, a move is refused if it would change the replication factor, which somebody may have
     altered since the preview. The field `throttle` limits the bytes per second that each node copies."""
-    try:
-        wanted = msgspec.json.decode(form.get("replicas", ""), type=dict[str, dict[Partition, list[Node] | None]])
-    except msgspec.DecodeError as error:
-        reason = f'replicas must look like {{"orders": {{"0": [1, 2]}}}}, or null to cancel a move: {error}'
-        raise HttpError(HTTPStatus.BAD_REQUEST, reason) from None
+    example = '{"orders": {"0": [1, 2]}}, or null to cancel a move'
+    wanted = json_field(form, "replicas", dict[str, dict[Index, list[Index] | None]], example)
     throttle = whole_number(form, "throttle")
     image = visitor.view.whole(ALTER_CLUSTER)
     named = {(topic, index): after for topic, partitions in wanted.items() for index, after in partitions.items()}
@@ -223,7 +233,7 @@ async def change_limit(
         await run_operation(visitor, lambda client: remove_throttles(client, settings))
 
 
-def moves_page(view: RunningMoves, *, can_change: bool) -> Html:
+def moves_page(view: RunningMoves) -> Html:
     rows = [
         (
             element("a", each.topic, href=address("topics", each.topic)),
@@ -234,51 +244,32 @@ def moves_page(view: RunningMoves, *, can_change: bool) -> Html:
             join(element("span", "stalled", class_="state bad"), f" {each.stalled}")
             if each.stalled
             else duration(each.seconds_left),
-            button("Cancel", "/moves", replicas=_json([each], is_cancelled=True)) if can_change else None,
+            button("Cancel", "/moves", replicas=_json([each], is_cancelled=True)),
         )
         for each in view.moving
     ]
-    if rows:
-        content = table(("Topic", "#Partition", "From nodes", "To nodes", "#Copied", "Time left", ""), rows)
-    else:
-        content = element("p", "No partition is moving.", class_="empty")
+    columns = ("Topic", "#Partition", "From nodes", "To nodes", "#Copied", "Time left", "")
     rest = f"The first {len(rows)} of {view.found:,} partitions." if view.found > len(rows) else None
     nodes = [(str(node), f"Node {node}") for node in view.nodes]
     nodes += [(str(node), f"Node {node} (not available)") for node in view.stopped_nodes]
-    forms = (
-        element("h2", "Move more"),
+    plan = partial(element, "form", action="/moves/plan", class_="bar")
+    forms = titled(
+        "Move more",
         element(
             "p", "You see a preview before anything moves. Clients can use the partitions meanwhile.", class_="quiet"
         ),
-        element(
-            "form",
-            element("button", "Spread all partitions evenly"),
-            action="/moves/plan",
-            class_="bar",
-        ),
-        element(
-            "form",
-            labelled("Node", select("drain", nodes, "")),
-            element("button", "Move everything away from it"),
-            action="/moves/plan",
-            class_="bar",
-        ),
+        plan(element("button", "Spread all partitions evenly")),
+        plan(labelled("Node", select("drain", nodes, "")), element("button", "Move everything away from it")),
+        data_for="changes",
     )
-    return page(
-        "Moving partitions",
-        element("p", element("a", "Overview", href="/"), class_="path"),
-        element("h1", "Moving partitions"),
-        element(
-            "div",
-            content,
-            element("p", rest, class_="quiet") if rest else None,
-            _limit_text(view),
-            *((_limit_form(view), *forms) if can_change else ()),
-            id="live",
-            data_refresh=REFRESH_S,
-        ),
-        section="",
+    content = live(
+        table(columns, rows, "No partition is moving."),
+        element("p", rest, class_="quiet") if rest else None,
+        _limit_text(view),
+        _limit_form(view),
+        forms,
     )
+    return item_page("Moving partitions", "Overview", content)
 
 
 def _limit_form(view: RunningMoves) -> Html | None:
@@ -307,20 +298,13 @@ def _speed_field(chosen: int | None) -> Html:
 
 def move_form(topic: str, replicas: int) -> Html:
     """The form that moves partitions, on the page of a topic. Its button only shows a preview."""
-    return element(
-        "details",
-        element("summary", "Move partitions, or change the number of replicas"),
-        element(
-            "form",
-            *hidden_fields({"topic": topic}),
-            labelled("Replicas of each partition", number_field("replicas", value=replicas)),
-            labelled("On nodes", text_field("nodes", placeholder="all, or 1, 2, 3")),
-            element("button", "Preview"),
-            action="/moves/plan",
-            class_="fields",
-        ),
-        class_="action",
+    content = preview_form(
+        "/moves/plan",
+        *hidden_fields({"topic": topic}),
+        labelled("Replicas of each partition", number_field("replicas", value=replicas)),
+        labelled("On nodes", text_field("nodes", placeholder="all, or 1, 2, 3")),
     )
+    return folded_change("Move partitions, or change the number of replicas", content)
 
 
 def plan_page(plan: MovePlan, effect: Effect) -> Html:
@@ -341,10 +325,9 @@ async def move_effect(visitor: Visitor, plan: MovePlan) -> Effect:
             f"These are the first {len(moves)} of {plan.total:,} moves. Make another plan when they are complete."
         )
     planned = await run_operation(visitor, lambda client: operations.plan_moves(client, moves))
-    return Effect(
-        title=planned.title,
-        button=f"Change {count_text(len(moves), 'partition')}",
-        losses=planned.losses,
+    return effect_of(
+        planned,
+        f"Change {count_text(len(moves), 'partition')}",
         basis=sorted((each.topic, each.partition, each.before, each.after) for each in moves),
         counts=counts,
         notes=plan.notes,

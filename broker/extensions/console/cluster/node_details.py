@@ -19,20 +19,18 @@ from millstream.broker.extensions.console.rendering.layout import (
     UNKNOWN,
     button,
     fact_list,
+    folded,
+    item_page,
     labelled,
     number,
-    page,
     problems,
     select,
     setting_texts,
     size,
     table,
+    titled,
 )
-from millstream.broker.extensions.console.topics.settings import (
-    DEFAULT_BUTTON,
-    setting_form,
-    settings_section,
-)
+from millstream.broker.extensions.console.topics.settings import DEFAULT_BUTTON, setting_form, settings_section
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection
 from millstream.broker.platform.data_directory import disk_space
@@ -189,16 +187,15 @@ def _settings(response: DescribeConfigsResponse) -> list[NodeSetting]:
     return settings
 
 
-def node_page(view: NodeDetails, *, can_change: bool) -> Html:
+def node_page(view: NodeDetails) -> Html:
     node = view.node
-    stored = [each for each in view.partitions if each.size_bytes]
+    stored = [_stored_row(each) for each in view.partitions if each.size_bytes]
     nothing = "They are not known." if view.data_bytes is None else "There are none with data."
     total, usable = node.disk_total_bytes, node.disk_usable_bytes
     used = None if total is None or usable is None else f"{size(total - usable)} of {size(total)}"
-    return page(
+    return item_page(
         f"Node {node.node_id}",
-        element("p", element("a", "Overview", href="/"), class_="path"),
-        element("h1", f"Node {node.node_id}"),
+        "Overview",
         problems(view.notes),
         fact_list(
             ("State", element("span", node.state, class_="state good" if node.state == "active" else "state bad")),
@@ -214,44 +211,29 @@ def node_page(view: NodeDetails, *, can_change: bool) -> Html:
             element("code", view.directory),
             class_="quiet",
         ),
-        element(
-            "section",
-            element("h2", "Largest partitions"),
-            table(
-                ("Topic", "#Partition", "#Size", "#Share"),
-                [
-                    (
-                        element("a", each.topic, href=address("topics", each.topic)),
-                        each.partition,
-                        size(each.size_bytes),
-                        f"{each.share:.0%}" if each.share >= 0.01 else "< 1%",
-                    )
-                    for each in stored
-                ],
-            )
-            if stored
-            else element("p", nothing, class_="empty"),
-        ),
-        _settings_section(view, can_change=can_change),
-        section="",
+        titled("Largest partitions", table(("Topic", "#Partition", "#Size", "#Share"), stored, nothing)),
+        _settings_section(view),
     )
 
 
-def _settings_section(view: NodeDetails, *, can_change: bool) -> Html:
+def _stored_row(each: StoredPartition) -> Sequence[object]:
+    share = f"{each.share:.0%}" if each.share >= 0.01 else "< 1%"
+    return element("a", each.topic, href=address("topics", each.topic)), each.partition, size(each.size_bytes), share
+
+
+def _settings_section(view: NodeDetails) -> Html:
     settings, target = view.settings, address("nodes", str(view.node.node_id), "settings")
 
     def row(setting: NodeSetting) -> Sequence[object]:
         name, removal = element("code", setting.name), None
         if setting.documentation:
-            name = element(
-                "details", element("summary", name), element("p", setting.documentation, class_="quiet"), class_="more"
-            )
-        if can_change and setting.is_changed and setting.source in _SET_FOR:
+            name = folded(name, element("p", setting.documentation, class_="quiet"))
+        if setting.is_changed and setting.source in _SET_FOR:
             removal = button(DEFAULT_BUTTON, target, name=setting.name, **{"for": _SET_FOR[setting.source]})
         return name, *setting_texts(setting.name, setting.value, setting.default), join(setting.source, removal)
 
     if not settings:
-        return element("section", element("h2", "Settings"), element("p", "They are not known.", class_="empty"))
+        return titled("Settings", element("p", "They are not known.", class_="empty"))
     change = setting_form(
         target,
         {each.name: "" if each.value in (None, HIDDEN) else str(each.value) for each in settings if not each.read_only},
@@ -259,4 +241,4 @@ def _settings_section(view: NodeDetails, *, can_change: bool) -> Html:
         element("p", "These apply at once. All others need a change of the file and a restart.", class_="quiet"),
         others={"for": THIS_NODE},
     )
-    return settings_section(settings, ("Setting", "Value", "Default", "Source"), row, change if can_change else None)
+    return settings_section(settings, ("Setting", "Value", "Default", "Source"), row, change)

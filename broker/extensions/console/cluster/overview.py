@@ -12,14 +12,15 @@ from millstream.broker.extensions.console.rendering.charts import chart
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
     OFFSETS_MEANING,
-    REFRESH_S,
     at_least,
     fact_list,
+    list_page,
+    live,
     no_topics,
     number,
-    page,
     size,
     table,
+    titled,
     with_code,
 )
 
@@ -38,12 +39,8 @@ def overview_page(view: Overview, traffic: Sequence[Traffic], lags: HighestLags)
         ("Size", at_least(view.size_bytes, is_complete=is_complete, text=size)),
         ("Partitions", join(number(view.partitions), internal)),
     )
-    first = None
-    if not view.topics:
-        first = no_topics()
-    nodes = element(
-        "section",
-        element("h2", "Nodes"),
+    nodes = titled(
+        "Nodes",
         table(
             ("Node", "Address", "State", "#Disk free", "#Partitions led"),
             (_node_row(node, is_this=node.node_id == view.node_id) for node in view.nodes),
@@ -52,9 +49,8 @@ def overview_page(view: Overview, traffic: Sequence[Traffic], lags: HighestLags)
         element("p", f"Cluster {view.cluster_id}", class_="quiet"),
     )
     times_s = [each.time_s for each in traffic]
-    charts = element(
-        "section",
-        element("h2", "Traffic of this node"),
+    charts = titled(
+        "Traffic of this node",
         element(
             "div",
             chart(
@@ -70,8 +66,8 @@ def overview_page(view: Overview, traffic: Sequence[Traffic], lags: HighestLags)
             class_="charts",
         ),
     )
-    content = element("div", attention, first, totals, charts, _lagging(lags), nodes, id="live", data_refresh=REFRESH_S)
-    return page("Overview", element("h1", "Overview"), content, section="")
+    lagging = titled("Groups with the highest lag", group_lags(lags.highest_lags)) if lags.highest_lags else None
+    return list_page("Overview", live(attention, None if view.topics else no_topics(), totals, charts, lagging, nodes))
 
 
 def _problems(view: Overview) -> Html:
@@ -84,12 +80,6 @@ def _problems(view: Overview) -> Html:
         class_="results",
     )
     return join(element("ul", *causes, class_="problem"), results if view.results else None)
-
-
-def _lagging(lags: HighestLags) -> Html | None:
-    if not lags.highest_lags:
-        return None
-    return element("section", element("h2", "Groups with the highest lag"), group_lags(lags.highest_lags))
 
 
 def _node_row(node: NodeView, *, is_this: bool) -> Sequence[object]:

@@ -12,17 +12,20 @@ from millstream.broker.extensions.console.connect.connect_clusters import (
     TaskView,
 )
 from millstream.broker.extensions.console.connect.connector_settings import settings_text
-from millstream.broker.extensions.console.rendering.html import Html, address, element
+from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
     NONE,
-    REFRESH_S,
     action,
     button,
     deletion,
     fact_list,
+    folded,
     form,
     hidden_fields,
+    item_page,
     labelled,
+    list_page,
+    live,
     page,
     problems,
     select,
@@ -35,7 +38,7 @@ BAD_STATES = ("FAILED", "UNASSIGNED", "UNKNOWN")
 CONNECTORS_SHOWN = 500
 
 
-def connect_page(view: ConnectView, *, can_change: bool) -> Html:
+def connect_page(view: ConnectView) -> Html:
     if not view.clusters:
         empty = element(
             "div",
@@ -43,16 +46,13 @@ def connect_page(view: ConnectView, *, can_change: bool) -> Html:
             element("pre", "connect.url=http://127.0.0.1:8083"),
             class_="empty",
         )
-        return page("Connect", element("h1", "Connect"), empty, section="connect")
+        return list_page("Connect", empty)
     shown = view.connectors
     if len(shown) > CONNECTORS_SHOWN:
         shown = sorted(shown, key=lambda each: not each.failed)[:CONNECTORS_SHOWN]
     columns = ("Connector", "State", "Tasks", "Type", "Class", *(("Cluster",) if len(view.clusters) > 1 else ()))
-    results: Html | None
-    if shown:
-        results = table(columns, [_row(each, has_cluster=len(view.clusters) > 1) for each in shown])
-    else:
-        results = None if view.notes else element("p", "There are no connectors yet.", class_="empty")
+    rows = [_row(each, has_cluster=len(view.clusters) > 1) for each in shown]
+    results = table(columns, rows, "There are no connectors yet.") if rows or not view.notes else None
     rest = None
     if len(view.connectors) > len(shown):
         rest = element(
@@ -60,23 +60,15 @@ def connect_page(view: ConnectView, *, can_change: bool) -> Html:
             f"The first {len(shown)} of {len(view.connectors):,} connectors. Failed ones come first.",
             class_="quiet",
         )
-    content = element(
-        "div",
-        problems(view.notes),
-        results,
-        rest,
-        id="live",
-        data_refresh=REFRESH_S,
-    )
-    heading = element("div", element("h1", "Connect"), *(_creations(view) if can_change else ()), class_="heading")
-    return page("Connect", heading, content, section="connect")
+    heading = element("div", element("h1", "Connect"), *_creations(view), class_="heading")
+    return page("Connect", heading, live(problems(view.notes), results, rest), section="connect")
 
 
 def _creations(view: ConnectView) -> Iterable[Html]:
     """Links to the page that creates a connector, one for each Connect cluster."""
     for cluster in view.clusters:
         text = f"Create a connector on {cluster}" if len(view.clusters) > 1 else "Create a connector"
-        yield element("a", text, href=address("connect", cluster), class_="button")
+        yield element("a", text, href=address("connect", cluster), class_="button", data_for="changes")
 
 
 def _row(each: ConnectorView, *, has_cluster: bool) -> Sequence[object]:
@@ -96,34 +88,27 @@ def _state(state: str) -> Html:
     return element("span", state.lower(), class_=kind)
 
 
-def connector_page(view: ConnectorView, *, can_change: bool) -> Html:
+def connector_page(view: ConnectorView) -> Html:
     path = address("connect", view.cluster, view.name)
 
     def task_row(task: TaskView) -> Sequence[object]:
-        restart = button("Restart", path, action="restart", task=task.id) if can_change else None
+        restart = button("Restart", path, action="restart", task=task.id)
         return task.id, _state(task.state), task.worker, _trace(task.trace), restart
 
-    return page(
+    return item_page(
         view.name,
-        element("p", element("a", "Connect", href="/connect"), class_="path"),
-        element("h1", view.name),
-        element(
-            "div",
-            element("div", *_controls(view, path), class_="bar") if can_change else None,
+        "Connect",
+        live(
+            element("div", *_controls(view, path), class_="bar"),
             fact_list(("State", _state(view.state)), ("Type", view.kind), ("Worker", view.worker or NONE)),
             _trace(view.trace),
             element("h2", "Tasks"),
-            table(("Task", "State", "Worker", "Error", ""), map(task_row, view.tasks))
-            if view.tasks
-            else element("p", "It has no tasks.", class_="empty"),
-            id="live",
-            data_refresh=REFRESH_S,
+            table(("Task", "State", "Worker", "Error", ""), map(task_row, view.tasks), "It has no tasks."),
         ),
         element("h2", "Settings"),
         element("p", view.secrets_note, class_="quiet"),
         table(("Setting", "Value"), map(_setting_row, view.settings, view.settings.values())),
-        *(_changes(view, path) if can_change else ()),
-        section="connect",
+        *_changes(view, path),
     )
 
 
@@ -169,10 +154,14 @@ def creation_page(view: NewConnector) -> Html:
     lines += [f"{each.name}=" for each in own if each.is_required]
     important = [each for each in own if each.is_required or each.is_important]
     columns = ("Setting", "Default", "Meaning")
-    return page(
+    explained = join(
+        element("h2", f"Settings of {_short(view.chosen)}"),
+        table(columns, map(_known_row, important)),
+        folded(f"All {len(view.settings)} settings", table(columns, map(_known_row, view.settings))),
+    )
+    return item_page(
         "Create a connector",
-        element("p", element("a", "Connect", href="/connect"), class_="path"),
-        element("h1", "Create a connector"),
+        "Connect",
         element(
             "form",
             labelled("Kind of connector", select("class", plugins, view.chosen)),
@@ -185,21 +174,7 @@ def creation_page(view: NewConnector) -> Html:
             labelled("Settings: a line for each, or JSON", _settings_field("\n".join(lines))),
             button="Create",
         ),
-        *(
-            (
-                element("h2", f"Settings of {_short(view.chosen)}"),
-                table(columns, map(_known_row, important)),
-                element(
-                    "details",
-                    element("summary", f"All {len(view.settings)} settings"),
-                    table(columns, map(_known_row, view.settings)),
-                    class_="more",
-                ),
-            )
-            if view.settings
-            else ()
-        ),
-        section="connect",
+        explained if view.settings else None,
     )
 
 

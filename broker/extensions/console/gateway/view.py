@@ -18,7 +18,6 @@ from millstream.broker.extensions.console.gateway.permissions import (
 from millstream.broker.extensions.http_logins import plain_users
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import NO_LEADER, BrokerRegistration, MetadataImage, TopicImage
-from millstream.broker.metadata.node_settings import settings_of
 from millstream.broker.security import (
     ALTER_CLUSTER,
     DESCRIBE_CLUSTER,
@@ -102,7 +101,8 @@ class ClusterView:
 
     def topic_settings(self, name: str) -> TopicSettings | None:
         """The settings of a topic. None if the user may not see them."""
-        return self._settings(name) if self._permissions.may(DESCRIBE_TOPIC_SETTINGS, name) else None
+        settings = TopicSettings(name, self._services.metadata.image, self._services.config)
+        return settings if self._permissions.may(DESCRIBE_TOPIC_SETTINGS, name) else None
 
     def group_settings(self, group: str) -> Mapping[str, str]:
         self._permissions.require(DESCRIBE_GROUP_SETTINGS, group)
@@ -116,12 +116,11 @@ class ClusterView:
         self._permissions.require(permission)
         return self._services.metadata.image
 
-    def node_settings(self, node_id: int) -> tuple[Mapping[str, str], Mapping[str, str], Mapping[str, str]]:
-        """The settings of a node by precedence: its dynamic ones, those for all nodes, and its static ones."""
+    def node_settings(self, node_id: int | None) -> Mapping[str, str]:
+        """The dynamic settings of a node, or those for all nodes."""
         self._permissions.require(ALTER_CLUSTER_SETTINGS)
         image = self._services.metadata.image
-        published = settings_of(image, node_id)
-        return image.broker_configs(node_id), image.default_broker_configs(), published.values if published else {}
+        return image.default_broker_configs() if node_id is None else image.broker_configs(node_id)
 
     def password_users(self) -> set[str]:
         """The users who can log in to the console."""
@@ -150,6 +149,3 @@ class ClusterView:
         self._permissions.require(DESCRIBE_CLUSTER)
         replicas = ((each.topic, each.index, each.log.size_bytes) for each in tuple(self._services.partitions))
         return self._services.logs.data_directory, replicas
-
-    def _settings(self, topic: str) -> TopicSettings:
-        return TopicSettings(topic, self._services.metadata.image, self._services.config)

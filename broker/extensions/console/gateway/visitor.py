@@ -66,7 +66,7 @@ class Visitor:
         self._connectors = connectors
         self._throttles = throttles
         self._permissions = Permissions(services, session)
-        self.principal, self.host = session.principal, session.client_host
+        self.principal = session.principal
         # None if the console needs no login.
         self.user = session.principal.removeprefix("User:") if needs_login(services.config) else None
         # Equal for two visits that may see the same.

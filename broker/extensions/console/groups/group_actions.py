@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
-from typing import Annotated
-
-import msgspec
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
@@ -17,16 +14,24 @@ from millstream.broker.extensions.console.confirmation import (
     Form,
     Unchanged,
     confirm,
+    effect_of,
     is_from_page,
     require_name,
 )
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.groups.group_views import GroupView
-from millstream.broker.extensions.console.operations import effect_of, run_operation
-from millstream.broker.extensions.console.parameters import OFFSET_MAX, Parameters, milliseconds, whole_number
+from millstream.broker.extensions.console.operations import run_operation
+from millstream.broker.extensions.console.parameters import (
+    Index,
+    Offset,
+    Parameters,
+    json_field,
+    milliseconds,
+    one_of,
+    whole_number,
+)
 from millstream.broker.extensions.console.rendering.html import Html, element, join
 from millstream.broker.extensions.console.rendering.layout import NONE, number, table
-from millstream.broker.extensions.console.topics.topic_actions import INT32_MAX
 from millstream.broker.metadata import NO_LEADER, name_partitions
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.groups import NewOffset, Reset, Rule, Target, plan_deletion, plan_reset
@@ -42,9 +47,6 @@ TARGETS = {
 TIMEOUT_S = 5.0
 # The most rows in each table of a group's partitions or members.
 ROWS_MAX = 200
-
-Partition = Annotated[int, msgspec.Meta(ge=0, le=INT32_MAX)]
-Offset = Annotated[int, msgspec.Meta(ge=0, le=OFFSET_MAX)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,9 +75,7 @@ class ResetPreview:
 
 async def preview_reset(visitor: Visitor, group: GroupView, query: Parameters) -> ResetPreview:
     """Plan the reset of the partitions that have a leader. Raises HttpError."""
-    rule = next((each for each in TARGETS if each == query.get("to")), None)
-    if rule is None:
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"to must be one of {', '.join(TARGETS)}")
+    rule = one_of(query, "to", TARGETS)
     value = milliseconds(query, "time") if rule is Rule.TIME else whole_number(query, "offset")
     if value is None and rule in (Rule.TIME, Rule.OFFSET):
         raise HttpError(HTTPStatus.BAD_REQUEST, f"{rule} is missing")
@@ -99,10 +99,7 @@ async def preview_reset(visitor: Visitor, group: GroupView, query: Parameters) -
 
 async def reset(visitor: Visitor, group: GroupView, form: Form, warn: Callable[[str], None]) -> None:
     """The field `offsets` is JSON: {"orders": {"0": 120, "1": 99}}."""
-    try:
-        given = msgspec.json.decode(form.get("offsets", ""), type=dict[str, dict[Partition, Offset]])
-    except msgspec.DecodeError as error:
-        raise HttpError(HTTPStatus.BAD_REQUEST, f'offsets must look like {{"orders": {{"0": 120}}}}: {error}') from None
+    given = json_field(form, "offsets", dict[str, dict[Index, Offset]], '{"orders": {"0": 120}}')
     wanted = {(topic, index): offset for topic, offsets in given.items() for index, offset in offsets.items()}
     if notes := _without_leader(wanted, _leaders(visitor, given)):
         reason = f"nothing has changed, because the effect on some partitions is unknown. {notes[0]}"
@@ -129,13 +126,11 @@ def _without_leader(partitions: Iterable[TopicPartition], leaders: Mapping[Topic
 
 def reset_effect(plan: Reset, notes: Sequence[str]) -> Effect:
     rows = [(each.topic, each.partition, *_offset_cells(each)) for each in plan.offsets[:ROWS_MAX]]
-    return Effect(
-        title=plan.title,
-        button="Change the offsets",
-        losses=plan.losses,
+    return effect_of(
+        plan,
+        "Change the offsets",
         basis=[(each.topic, each.partition, each.before, each.after) for each in plan.offsets],
         counts=plan.counts or ["No message is skipped or read again." if rows else "No offset can be changed."],
-        amount=plan.skipped.most + plan.repeated.most,
         notes=notes,
         details=join(
             table(("Topic", "#Partition", "#Now", "#New", "What happens"), rows),
@@ -158,8 +153,8 @@ async def delete_group(visitor: Visitor, group: GroupView, form: Form) -> None:
     plan = await run_operation(visitor, partial(plan_deletion, group=group.group), TIMEOUT_S)
     if is_from_page(form):
         # The name is typed in the confirmation, so there must be one.
-        shown = replace(plan, losses=plan.losses or ["No offsets of the group were found."])
-        confirm(form, effect_of(shown, "Delete", amount=plan.unfinished, name=group.group))
+        losses = plan.losses or ["No offsets of the group were found."]
+        confirm(form, effect_of(plan, "Delete", losses=losses, name=group.group))
     require_name(form, group.group)
     await run_operation(visitor, plan.apply, TIMEOUT_S)
 
@@ -171,6 +166,6 @@ async def forget_topic(visitor: Visitor, group: GroupView, form: Form) -> None:
         reason = f"group {group.group} has no offsets of a topic {name}, so nothing has changed"
         raise HttpError(HTTPStatus.BAD_REQUEST, reason)
     plan = await run_operation(visitor, partial(plan_deletion, group=group.group, topics={name: None}), TIMEOUT_S)
-    if is_from_page(form):
-        confirm(form, effect_of(plan, "Forget the topic", amount=plan.unfinished))
+    if is_from_page(form) and plan.losses:
+        confirm(form, effect_of(plan, "Forget the topic"))
     await run_operation(visitor, plan.apply, TIMEOUT_S)

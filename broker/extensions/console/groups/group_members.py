@@ -3,17 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
 
-from millstream.broker.client.group_history import HISTORY_TAG, Recent, history_in
-from millstream.broker.client.group_members import (
-    NEWER_PROTOCOLS,
-    Member,
-    classic_members_of,
-    members_of,
-    subscribed_topics,
-)
+from millstream.broker.client.group_members import NEWER_PROTOCOLS, Member, classic_members_of, members_of
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.protocol import TopicPartition
@@ -43,14 +36,11 @@ class MemberView:
 class GroupMembers:
     """The state and members of a group.
 
-    `group_type` has the same values as `MemberView.protocol`. `members` has each member with its partitions.
-    `recent` is None if the history of the group was not asked for, or not reported."""
+    `group_type` has the same values as `MemberView.protocol`. `members` has each member with its partitions."""
 
     group_type: str
     state: str
     members: Sequence[tuple[MemberView, Sequence[TopicPartition]]]
-    recent: Recent | None = None
-    subscribed: frozenset[str] = frozenset()
 
 
 # Stands for a group with topics that the visitor may not describe. The protocol hides its state and its members.
@@ -60,22 +50,11 @@ HIDDEN = GroupMembers("", "", ())
 async def describe_groups(peer: PeerConnection, names: Sequence[str]) -> Mapping[str, GroupMembers]:
     """The groups that this node coordinates. Raises PeerUnreachable.
 
-    Only a single group comes with its history, and with the subscriptions of classic members."""
-    is_single = len(names) == 1
-    tags = [(HISTORY_TAG, b"")] if is_single else None
-    classic = await peer.send(
-        DescribeGroupsRequest(groups=list(names), unknown_tagged_fields=tags),
-        DescribeGroupsResponse,
-        version=DESCRIBE_GROUPS_VERSION,
-        timeout_ms=TIMEOUT_MS,
-    )
+    Unlike the client's `describe_group`, it needs one request for all classic groups."""
+    request = DescribeGroupsRequest(groups=list(names))
+    classic = await peer.send(request, DescribeGroupsResponse, version=DESCRIBE_GROUPS_VERSION, timeout_ms=TIMEOUT_MS)
     found = {
-        group.group_id: _view(
-            CLASSIC_PROTOCOL,
-            group.group_state,
-            classic_members_of(group),
-            subscribed_topics(group) if is_single else frozenset(),
-        )
+        group.group_id: _view(CLASSIC_PROTOCOL, group.group_state, classic_members_of(group))
         for group in classic.groups
         if not group.error_code and group.group_state != DOES_NOT_EXIST
     }
@@ -88,16 +67,11 @@ async def describe_groups(peer: PeerConnection, names: Sequence[str]) -> Mapping
     if not found and any(group.error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS for group in classic.groups):
         # Report the loading coordinator. An empty result would make the page say that there is no such group.
         raise PeerUnreachable("it has just started, and still loads them. Try again in a moment")
-    for group in classic.groups:
-        if (recent := history_in(group.unknown_tagged_fields)) and found.get(group.group_id, HIDDEN) is not HIDDEN:
-            found[group.group_id] = replace(found[group.group_id], recent=recent)
     return found
 
 
 async def _describe_newer(peer: PeerConnection, name: str) -> GroupMembers | None:
-    for protocol, api, request, response_type in NEWER_PROTOCOLS:
-        if peer.versions is None or api not in peer.versions.ranges:
-            continue  # a node of an older version, which has no such groups
+    for protocol, _, request, response_type in NEWER_PROTOCOLS:
         response: Any = await peer.send(
             request(group_ids=[name]), response_type, version=DESCRIBE_VERSION, timeout_ms=TIMEOUT_MS
         )
@@ -105,17 +79,10 @@ async def _describe_newer(peer: PeerConnection, name: str) -> GroupMembers | Non
         if group.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             return HIDDEN
         if not group.error_code:
-            return _view(protocol, group.group_state, members_of(group, protocol), subscribed_topics(group))
+            return _view(protocol, group.group_state, members_of(group, protocol))
     return None
 
 
-def _view(group_type: str, state: str, members: Sequence[Member], subscribed: frozenset[str]) -> GroupMembers:
-    return GroupMembers(
-        group_type,
-        state,
-        [
-            (MemberView(each.client_id, each.host.removeprefix("/"), each.member_id, each.protocol), each.assignment)
-            for each in members
-        ],
-        subscribed=subscribed,
-    )
+def _view(group_type: str, state: str, members: Sequence[Member]) -> GroupMembers:
+    views = [MemberView(each.client_id, each.host.removeprefix("/"), each.member_id, each.protocol) for each in members]
+    return GroupMembers(group_type, state, [(view, each.assignment) for view, each in zip(views, members, strict=True)])

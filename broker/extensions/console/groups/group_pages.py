@@ -15,10 +15,10 @@ from millstream.broker.extensions.console.groups.group_actions import (
     reset_effect,
     rest_line,
 )
-from millstream.broker.extensions.console.groups.group_causes import GroupCauses
 from millstream.broker.extensions.console.groups.group_members import MemberView
 from millstream.broker.extensions.console.groups.group_views import (
     GROUPS_MAX,
+    GroupCauses,
     GroupList,
     GroupSummary,
     GroupView,
@@ -30,23 +30,27 @@ from millstream.broker.extensions.console.rendering.charts import chart
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
     NONE,
-    REFRESH_S,
     action,
     as_sentence,
     deletion,
     duration,
     fact_list,
-    filter_field,
+    filter_form,
+    folded_change,
+    form_page,
     found_line,
-    inner_page,
+    item_page,
     labelled,
+    list_page,
+    live,
     nothing,
     number,
     number_field,
-    page,
+    preview_form,
     problems,
     select,
     table,
+    titled,
     with_code,
 )
 from millstream.broker.extensions.console.rendering.times import time_field
@@ -68,13 +72,11 @@ def groups_page(view: GroupList, *, text: str) -> Html:
         results = nothing(
             "No group has this text in its name." if text else "There are no groups yet.", is_partial=bool(view.notes)
         )
-    return page(
+    return list_page(
         "Groups",
-        element("h1", "Groups"),
-        element("form", filter_field(text, "Filter groups"), class_="bar", role="search", data_live=True),
+        filter_form(text, "Filter groups"),
         found_line(len(shown), len(view.groups), "group", view.notes),
         element("div", problems(view.notes), results, id="results"),
-        section="groups",
     )
 
 
@@ -112,19 +114,15 @@ def group_lags(groups: Sequence[GroupSummary]) -> Html:
     return table(("Group", "#Members", "#Lag", "#Lag in time"), rows)
 
 
-def group_page(
-    group: GroupView, view: GroupList, causes: GroupCauses, history: Sequence[LagSample], *, can_change: bool
-) -> Html:
+def group_page(group: GroupView, notes: Sequence[str], causes: GroupCauses, history: Sequence[LagSample]) -> Html:
     times_s = [each.time_s for each in history]
     if group.redrive_of:
-        return _redrive_page(group, group.redrive_of, can_change=can_change)
-    return page(
+        return _redrive_page(group, group.redrive_of)
+    return item_page(
         group.group,
-        element("p", element("a", "Groups", href="/groups"), class_="path"),
-        element("h1", group.group),
-        element(
-            "div",
-            problems(view.notes),
+        "Groups",
+        live(
+            problems(notes),
             fact_list(
                 ("State", _group_state(group)),
                 ("Type", GROUP_TYPES.get(group.group_type, "Consumer group")),
@@ -143,43 +141,21 @@ def group_page(
                 chart("Lag in time", times_s, [each.lag_seconds for each in history], duration),
                 class_="charts",
             ),
-            element(
-                "section",
-                element("h2", "Lag by partition"),
-                _lag_table(group.partitions)
-                if group.partitions
-                else element(
-                    "p",
-                    "Its offsets are unknown." if group.lag is None else "This group has not committed any offset.",
-                    class_="empty",
-                ),
-                _start_note(group),
-            ),
-            element(
-                "section",
-                element("h2", "Members"),
-                _members_table(group.members)
-                if group.members
-                else element("p", "No consumer is connected.", class_="empty"),
-            ),
+            titled("Lag by partition", _lag_table(group), _start_note(group)),
+            titled("Members", _members_table(group.members)),
             None if group.paused else _rebalances(causes),
-            id="live",
-            data_refresh=REFRESH_S,
         ),
-        *_changes(group) if can_change else (),
-        section="groups",
+        *_changes(group),
     )
 
 
-def _redrive_page(group: GroupView, queue: str, *, can_change: bool) -> Html:
+def _redrive_page(group: GroupView, queue: str) -> Html:
     text = ". This group has no consumers: its offsets store which failed jobs were given back."
-    return page(
+    return item_page(
         group.group,
-        element("p", element("a", "Groups", href="/groups"), class_="path"),
-        element("h1", group.group),
+        "Groups",
         element("p", _part_of_queue(queue), text, class_="notice"),
-        deletion(f"Delete {group.group}", address("groups", group.group, "delete")) if can_change else None,
-        section="groups",
+        deletion(f"Delete {group.group}", address("groups", group.group, "delete")),
     )
 
 
@@ -187,23 +163,25 @@ def _causes(found: GroupCauses) -> Html | None:
     if not found.causes:
         return None
     items = [element("li", with_code(cause.text)) for cause in found.causes]
-    return element("section", element("h2", "What holds this group back"), element("ul", *items))
+    return titled("What holds this group back", element("ul", *items))
 
 
 def _rebalances(found: GroupCauses) -> Html | None:
     if not found.rebalances:
         return None
     rows = [(f"{duration(each.age_ms / 1000)} ago", each.reason) for each in found.rebalances]
-    return element("section", element("h2", "Recent rebalances"), table(("When", "Reason"), rows))
+    return titled("Recent rebalances", table(("When", "Reason"), rows))
 
 
-def _lag_table(partitions: Sequence[LagView]) -> Html:
+def _lag_table(group: GroupView) -> Html:
     """All partitions, or those with the highest lag. Browsers load the table again every few seconds."""
-    shown = partitions
+    shown = partitions = group.partitions
     if len(partitions) > ROWS_MAX:
         shown = nlargest(ROWS_MAX, partitions, key=lambda each: each.lag or 0)
     columns = ("Topic", "#Partition", "#Lag", "#Lag in time", "#Committed", "#End", "Read by")
-    return join(table(columns, map(_lag_row, shown)), rest_line(len(partitions), "partitions with the highest lag"))
+    empty = "Its offsets are unknown." if group.lag is None else "This group has not committed any offset."
+    rest = rest_line(len(partitions), "partitions with the highest lag")
+    return join(table(columns, map(_lag_row, shown), empty), rest)
 
 
 def _start_note(group: GroupView) -> Html | None:
@@ -224,12 +202,12 @@ def _members_table(members: Sequence[MemberView]) -> Html:
         protocol = (each.protocol,) if is_mixed else ()
         rows.append((each.client_id, each.host, *protocol, element("code", each.member_id)))
     columns = ("Client", "Host", *(("Protocol",) if is_mixed else ()), "Member id")
-    return join(table(columns, rows), rest_line(len(members), "first members"))
+    return join(table(columns, rows, "No consumer is connected."), rest_line(len(members), "first members"))
 
 
 def _changes(group: GroupView) -> Iterable[Html]:
     topics = sorted({each.topic for each in group.partitions})
-    yield element("details", element("summary", "Change the offsets"), _reset_form(group, {}), class_="action")
+    yield folded_change("Change the offsets", _reset_form(group, {}))
     if topics:
         yield action(
             "Forget a topic",
@@ -242,15 +220,12 @@ def _changes(group: GroupView) -> Iterable[Html]:
 
 def _reset_form(group: GroupView, typed: Mapping[str, str]) -> Html:
     topics = sorted({each.topic for each in group.partitions}.union(filter(None, [typed.get("topic")])))
-    return element(
-        "form",
+    return preview_form(
+        address("groups", group.group, "reset"),
         labelled("Topic", select("topic", [("", "All"), *((each, each) for each in topics)], typed.get("topic", ""))),
         labelled("Continue", select("to", [(rule.value, text) for rule, text in TARGETS.items()], typed.get("to", ""))),
         time_field("Time", typed.get("time", "")),
         labelled("Offset", number_field("offset", value=typed.get("offset"))),
-        element("button", "Preview"),
-        action=address("groups", group.group, "reset"),
-        class_="fields",
     )
 
 
@@ -258,7 +233,7 @@ def refused_reset_page(group: GroupView, typed: Mapping[str, str], reason: str) 
     """The form again, with the values that were `typed`."""
     title = f"Change the offsets of {group.group}"
     content = element("section", element("h1", title), problems([as_sentence(reason)]), _reset_form(group, typed))
-    return inner_page(title, content, address("groups", group.group))
+    return form_page(title, content, address("groups", group.group))
 
 
 def reset_page(preview: ResetPreview, group: GroupView, typed: Mapping[str, str]) -> Html:

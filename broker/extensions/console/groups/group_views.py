@@ -5,26 +5,32 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from http import HTTPStatus
 from itertools import chain
 
+from millstream.broker.client.client import Client
+from millstream.broker.client.group_history import Event, Recent
+from millstream.broker.client.groups import describe_group
 from millstream.broker.client.share_groups import is_paused
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.extensions.admin.group_metrics import GroupLag, LagReader
 from millstream.broker.extensions.admin.share_lag import DESCRIBE_OFFSETS_VERSION, with_offsets
-from millstream.broker.extensions.console.gateway.nodes import ask_coordinators, ask_nodes, require_listed
+from millstream.broker.extensions.console.gateway.nodes import TIMEOUT_S, ask_coordinators, require_listed
 from millstream.broker.extensions.console.gateway.visitor import Visitor
-from millstream.broker.extensions.console.groups.group_causes import GroupCauses, group_causes
 from millstream.broker.extensions.console.groups.group_members import HIDDEN, GroupMembers, MemberView, describe_groups
 from millstream.broker.extensions.console.groups.lag_history import LagHistory
+from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.rendering.layout import at_least
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
+from millstream.broker.health.group_causes import find_causes
+from millstream.broker.health.groups import Cause
 from millstream.broker.metadata import CONSUMER_OFFSETS
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.redrive_progress import redriven_queue
-from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC
+from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC, READ_TOPIC
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.committed_offsets import (
     OffsetFetchRequest,
@@ -95,6 +101,15 @@ class GroupList:
 
     groups: list[GroupView] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class GroupCauses:
+    """Why a group lags. Its recent `rebalances` and `timeouts` begin with the newest."""
+
+    causes: Sequence[Cause] = ()
+    rebalances: Sequence[Event] = ()
+    timeouts: Sequence[Event] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,33 +192,10 @@ class GroupReader:
         readers = [replace(each, offsets=each.offsets.within(stored)) for each in readers] if stored else readers
         return TopicGroups(await self._summaries(*await self._complete(readers)), notes)
 
-    async def find(self, visitor: Visitor, name: str) -> tuple[GroupView, GroupList]:
-        """One group, with the notes about it. Raises HttpError if it does not exist."""
-        notes: list[str] = []
-        group, _ = await self._one(visitor, name, notes)
-        return group, GroupList([group], notes)
-
-    async def explain(self, visitor: Visitor, name: str) -> tuple[GroupView, GroupList, GroupCauses]:
-        """Like `find`, with the causes of the group's lag."""
-        notes: list[str] = []
-        group, members = await self._one(visitor, name, notes)
-        positions = {(each.topic, each.partition): each.committed_offset for each in group.partitions}
-        ends = {(each.topic, each.partition): each.end_offset or 0 for each in group.partitions if each.lag}
-
-        async def ask(node_id: int, peer: PeerConnection) -> list[_Found]:
-            return await self._with_offsets(visitor, peer, node_id, {name: members})
-
-        async def current_positions() -> Mapping[TopicPartition, int]:
-            answers = await ask_nodes([group.coordinator], visitor.connect, ask, "The newest offsets", notes)
-            return answers[0][0].offsets.committed if answers else {}
-
-        causes = await group_causes(
-            visitor, name, members, positions, ends, current_positions, notes, is_paused=group.paused
-        )
-        return group, GroupList([group], notes), causes
-
-    async def _one(self, visitor: Visitor, name: str, notes: list[str]) -> tuple[GroupView, GroupMembers]:
+    async def find(self, visitor: Visitor, name: str, notes: list[str] | None = None) -> GroupView:
+        """One group. Adds to `notes` what is missing. Raises HttpError if it does not exist."""
         visitor.require(DESCRIBE_GROUP, name)
+        notes = [] if notes is None else notes
         found = await self._find(visitor, "", name, notes)
         if not found and notes:
             raise HttpError(
@@ -212,7 +204,7 @@ class GroupReader:
         if not found:
             raise HttpError(HTTPStatus.NOT_FOUND, f"there is no group {name}")
         [group] = await self._views(visitor, *await self._complete(found[:1]))
-        return group, found[0].described
+        return group
 
     async def _find(self, visitor: Visitor, text: str, name: str | None, notes: list[str]) -> list[_Found]:
         """The groups of all nodes, or only the group `name`. Raises HttpError if that one is hidden."""
@@ -279,6 +271,25 @@ class GroupReader:
             self.history.add(visitor.principal, view.group, view.lag, view.lag_seconds)
             views.append(view)
         return views
+
+
+async def group_causes(visitor: Visitor, group: GroupView, notes: list[str]) -> GroupCauses:
+    """Only leaders that have just reported a lag are asked, so one that hangs hides no other cause."""
+    positions = {(each.topic, each.partition): each.committed_offset for each in group.partitions}
+    lagging = [(each.topic, each.partition) for each in group.partitions if each.lag]
+    readable = {topic for topic in {topic for topic, _ in lagging} if visitor.may(READ_TOPIC, topic)}
+    find = partial(find_causes, is_paused=group.paused, may_read=readable.__contains__, refusal=HttpError)
+
+    def explain(client: Client) -> GroupCauses:
+        described = describe_group(client, group.group)
+        recent = described.recent or Recent()
+        return GroupCauses(find(client, described, positions, lagging), recent.rebalances, recent.timeouts)
+
+    try:
+        return await run_operation(visitor, explain, TIMEOUT_S)
+    except HttpError as error:
+        notes.append(f"The causes of the lag are unknown: {error}.")
+        return GroupCauses()
 
 
 def lag_text(group: GroupView | GroupSummary) -> str:

@@ -14,7 +14,7 @@ from http import HTTPStatus
 from millstream.broker.client.share_groups import Queue, queue_request, read_queue
 from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE, PAUSE
 from millstream.broker.extensions.admin.share_lag import DESCRIBE_OFFSETS_VERSION
-from millstream.broker.extensions.console.confirmation import Effect, Form, Unchanged, confirm, is_from_page
+from millstream.broker.extensions.console.confirmation import Effect, Form, Unchanged, confirm, effect_of, is_from_page
 from millstream.broker.extensions.console.gateway.nodes import ask_nodes
 from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_GROUP_SETTINGS
 from millstream.broker.extensions.console.gateway.visitor import Visitor, refusal
@@ -22,16 +22,18 @@ from millstream.broker.extensions.console.groups.group_views import GroupReader,
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_side
 from millstream.broker.extensions.console.messages.message_section import content_text, short_text
 from millstream.broker.extensions.console.operations import run_operation
+from millstream.broker.extensions.console.parameters import whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
     NONE,
-    REFRESH_S,
     UNKNOWN,
     at_least,
     button,
     deletion,
     duration,
     fact_list,
+    link_up,
+    live,
     nothing,
     number,
     page,
@@ -175,16 +177,18 @@ class Redriver:
     async def give_back(self, visitor: Visitor, group: str, form: Form, groups: GroupReader) -> None:
         """Write failed jobs back to their topics. Raises HttpError if none can go back.
 
-        The field `letter` names one dead letter. Without it, the first `RETURNED_MAX` go back."""
+        The field `letter` names one dead letter. Without it, the first `count` go back, up to `RETURNED_MAX`."""
         topic, wanted = visitor.view.group_settings(group).get(DEAD_LETTER_QUEUE), form.get("letter", "")
         if not topic:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"group {group} does not keep its failed jobs")
         visitor.require(READ_TOPIC, topic)
-        plan = redrive(group, topic, Choice(name=wanted, limit=1 if wanted else RETURNED_MAX))
+        limit = 1 if wanted else whole_number(form, "count", RETURNED_MAX)
+        plan = redrive(group, topic, Choice(name=wanted, limit=RETURNED_MAX if limit is None else limit))
         if is_from_page(form):
             count = partial(plan_redrive, group=group, queue=topic, choice=plan.choice, listed_max=0)
             plan = await run_operation(visitor, count, CLIENT_TIMEOUT_S)
-            confirm(form, await _redrive_effect(visitor, plan, groups))
+            # The confirmation posts the number that it has shown, so jobs that fail meanwhile stay.
+            confirm({**form, "count": str(plan.count)}, await _redrive_effect(visitor, plan, groups))
         outcome = await run_operation(visitor, plan.apply, CLIENT_TIMEOUT_S)
         returned, refused = outcome.returned, [reason for _, reason in outcome.refused]
         if refused:
@@ -206,12 +210,11 @@ async def _redrive_effect(visitor: Visitor, plan: Redrive, groups: GroupReader) 
         else "No other group was found."
     )
     rest = ["Later ones need another redrive."] if plan.is_partial and not plan.choice.name else []
-    return Effect(
-        title=plan.title,
-        button=f"Give {count_text(plan.count, 'job')} back",
+    return effect_of(
+        plan,
+        f"Give {count_text(plan.count, 'job')} back",
         losses=[*plan.losses, who],
         counts=[*plan.counts, *rest],
-        amount=plan.count,
         notes=[*plan.notes, *notes],
     )
 
@@ -284,7 +287,7 @@ async def pause_queue(visitor: Visitor, group: str, form: Mapping[str, str]) -> 
     await run_operation(visitor, plan.apply)
 
 
-def queue_page(view: QueueView, *, can_change: bool) -> Html:
+def queue_page(view: QueueView) -> Html:
     path = address("groups", view.group)
     next_one = None
     if view.next_due_ms is not None:
@@ -295,10 +298,9 @@ def queue_page(view: QueueView, *, can_change: bool) -> Html:
     )
     return page(
         f"Queue of {view.group}",
-        element("p", element("a", view.group, href=path), class_="path"),
-        element(
-            "div",
-            element("div", element("h1", "Queue"), pause if can_change else None, class_="heading"),
+        link_up(view.group, path),
+        live(
+            element("div", element("h1", "Queue"), pause, class_="heading"),
             problems(["It is paused: nobody gets jobs until it is resumed."] if view.paused else []),
             problems(view.notes),
             fact_list(
@@ -311,14 +313,12 @@ def queue_page(view: QueueView, *, can_change: bool) -> Html:
             element(
                 "div",
                 element("h2", "Failed jobs"),
-                button("Give all back…", f"{path}/redrive") if can_change and view.failed else None,
+                button("Give all back…", f"{path}/redrive") if view.failed else None,
                 class_="heading",
             ),
-            *_failed_section(view, can_change=can_change),
-            id="live",
-            data_refresh=REFRESH_S,
+            *_failed_section(view),
         ),
-        deletion(f"Delete {view.group}", f"{path}/delete") if can_change else None,
+        deletion(f"Delete {view.group}", f"{path}/delete"),
         section="groups",
     )
 
@@ -329,7 +329,7 @@ def _failed_count(view: QueueView) -> str:
     return at_least(view.failed_count, is_complete=not view.is_failed_count_partial)
 
 
-def _failed_section(view: QueueView, *, can_change: bool) -> Iterator[Html]:
+def _failed_section(view: QueueView) -> Iterator[Html]:
     if not view.are_failed_known:
         yield element("p", "They are not shown, for the reason above.", class_="empty")
         return
@@ -344,9 +344,7 @@ def _failed_section(view: QueueView, *, can_change: bool) -> Iterator[Html]:
         yield nothing("No job has failed, or all were given back.", is_partial=view.is_failed_count_partial)
         return
     path = address("groups", view.group, "redrive")
-    yield element(
-        "div", *[_failed_row(each, path, can_change=can_change) for each in view.failed], class_="messages jobs"
-    )
+    yield element("div", *[_failed_row(each, path) for each in view.failed], class_="messages jobs")
     rest = "These are the oldest ones. All are in " if view.has_more_failed else "They are in "
     link = element("a", view.dead_letters, href=address("topics", view.dead_letters))
     yield element(
@@ -354,7 +352,7 @@ def _failed_section(view: QueueView, *, can_change: bool) -> Iterator[Html]:
     )
 
 
-def _failed_row(job: FailedJob, path: str, *, can_change: bool) -> Html:
+def _failed_row(job: FailedJob, path: str) -> Html:
     origin = address("topics", job.topic, partition=job.partition, offset=job.offset, count=1) + "#messages"
     return element(
         "details",
@@ -374,7 +372,7 @@ def _failed_row(job: FailedJob, path: str, *, can_change: bool) -> Html:
             else element(
                 "p", "The dead letter has no copy of the key and value. The link leads to the original.", class_="quiet"
             ),
-            button("Give back", path, letter=job.letter) if can_change else None,
+            button("Give back", path, letter=job.letter),
             class_="message",
         ),
     )

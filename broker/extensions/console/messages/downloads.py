@@ -31,7 +31,7 @@ from millstream.broker.extensions.console.messages.found_records import FoundRec
 from millstream.broker.extensions.console.messages.messages import MESSAGES_MAX, MessageQuery, Messages, ranges_of
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.messages.topic_reader import TopicReader
-from millstream.broker.extensions.console.parameters import Parameters, download_query, whole_number
+from millstream.broker.extensions.console.parameters import Parameters, download_query, one_of, whole_number
 from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.extensions.console.rendering.times import time_text
 from millstream.broker.extensions.record_files.csv_rows import CSV_COLUMNS
@@ -72,9 +72,7 @@ class Download:
     ) -> None:
         """Raises HttpError."""
         visitor.require(READ_TOPIC, topic.name)
-        if (kind := parameters.get("type", "json")) not in _FILES:
-            raise HttpError(HTTPStatus.BAD_REQUEST, f"type must be one of {', '.join(_FILES)}")
-        self._file = _FILES[kind]
+        self._file = _FILES[one_of(parameters, "type", _FILES, "json")]
         self._topic, self._parameters, self._has_client_left = topic, parameters, has_client_left
         self._query = query = download_query(parameters)
         self._partitions = [each.partition for each in topic.partitions if query.partition in (None, each.partition)]

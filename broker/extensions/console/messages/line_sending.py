@@ -19,9 +19,9 @@ from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.message_section import partitioner_field
 from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.own_thread import on_own_thread
-from millstream.broker.extensions.console.parameters import chosen_partitioner, is_checked
+from millstream.broker.extensions.console.parameters import chosen_partitioner, is_checked, one_of
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
-from millstream.broker.extensions.console.rendering.layout import action, labelled, select, text_field
+from millstream.broker.extensions.console.rendering.layout import action, check_box, labelled, select, text_field
 from millstream.broker.extensions.record_files.exports import origin_of
 from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.extensions.record_files.json_import import is_exported
@@ -108,9 +108,7 @@ class LineSender:
 
         Raises HttpError. If a line is wrong, nothing is sent. If the brokers refuse some, all others are sent."""
         visitor.require(WRITE_TOPIC, topic.name)
-        kind = next((each for each in InputFormat if each == (form.get("format") or InputFormat.VALUE)), None)
-        if kind is None:
-            raise HttpError(HTTPStatus.BAD_REQUEST, f"format must be one of {', '.join(InputFormat)}")
+        kind = one_of(form, "format", list(InputFormat), InputFormat.VALUE)
         if kind is InputFormat.JSON and form.get("key_separator"):
             reason = 'nothing was sent. JSON lines have a field "key", so leave the text between key and value empty'
             raise HttpError(HTTPStatus.BAD_REQUEST, reason)
@@ -306,12 +304,7 @@ def lines_form(topic: str, key_format: Html, value_format: Html) -> Html:
         labelled("Each line is", select("format", [(str(each), text) for each, text in FORMATS.items()], "")),
         labelled("Text between key and value", text_field("key_separator", placeholder="no keys; \\t is a tab")),
         element("input", type="hidden", name="file_name"),
-        element(
-            "label",
-            element("input", type="checkbox", name="as_written", value="true"),
-            "As written: also blank lines, and parts of JSON or CSV",
-            class_="check",
-        ),
+        check_box("as_written", "As written: also blank lines, and parts of JSON or CSV"),
         key_format,
         value_format,
         partitioner_field(),

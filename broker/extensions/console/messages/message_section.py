@@ -22,6 +22,8 @@ from millstream.broker.extensions.console.rendering.html import Html, address, e
 from millstream.broker.extensions.console.rendering.layout import (
     NONE,
     action,
+    check_box,
+    hidden_fields,
     labelled,
     number_field,
     partition_field,
@@ -69,9 +71,7 @@ _OF_OTHER_CONSOLES = re.compile(r"(?:record\.|message\.)?value\.|payload\.")
 _INSIDE_BRACKETS = re.compile(r"(?<=[{\[])\s+|\s+(?=[}\]])")
 
 
-def messages_section(
-    view: TopicDetails, messages: Messages, query: MessageQuery, time: str, until: str, *, can_change: bool
-) -> Html:
+def messages_section(view: TopicDetails, messages: Messages, query: MessageQuery, time: str, until: str) -> Html:
     name = view.summary.name
     found = messages.messages
     rows = [message_row(name, message, query) for message in found]
@@ -81,9 +81,7 @@ def messages_section(
         element(
             "div",
             element("h2", "Messages"),
-            element("a", "Send a message", href=address("topics", name, "send"), class_="button")
-            if can_change
-            else None,
+            element("a", "Send a message", href=address("topics", name, "send"), class_="button", data_for="changes"),
             class_="heading",
         ),
         _form(view, query, time, until),
@@ -106,7 +104,7 @@ def messages_section(
         if steps and len(found) > COUNTS[0]
         else None,
         _downloads(name, messages, query) if found or messages.is_partial else None,
-        _copying(name, found[0]) if can_change and found and query.count == 1 else None,
+        _copying(name, found[0]) if found and query.count == 1 else None,
         id="messages",
     )
 
@@ -203,8 +201,7 @@ def _copying(topic: str, message: Message) -> Html:
             ".",
             class_="quiet",
         ),
-        element("input", type="hidden", name="partition", value=message.partition),
-        element("input", type="hidden", name="offset", value=message.offset),
+        *hidden_fields({"partition": message.partition, "offset": message.offset}),
         labelled("To topic", text_field("to", value=topic, required=True)),
         partitioner_field(),
         button="Send",
@@ -301,12 +298,7 @@ def _form(view: TopicDetails, query: MessageQuery, time: str, until: str) -> Htm
                 "Fields in the list",
                 text_field("fields", value=", ".join(query.fields), placeholder="customer.id, items[0].name"),
             ),
-            element(
-                "label",
-                element("input", type="checkbox", name="committed", value="true", checked=query.is_committed_only),
-                "Committed only",
-                class_="check",
-            ),
+            check_box("committed", "Committed only", checked=query.is_committed_only),
             class_="bar",
         ),
     )

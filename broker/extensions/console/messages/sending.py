@@ -27,6 +27,7 @@ from urllib.parse import quote
 from uuid import UUID
 
 from millstream.broker.client.new_records import NewRecord
+from millstream.broker.extensions.console.confirmation import Form
 from millstream.broker.extensions.console.gateway.visitor import REGISTRY_TIMEOUT_S, Visitor
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_content, read_side
 from millstream.broker.extensions.console.messages.line_sending import AUTO, Warn, lines_form, send_one
@@ -35,7 +36,16 @@ from millstream.broker.extensions.console.messages.messages import CHARACTERS_MA
 from millstream.broker.extensions.console.own_thread import CHECKERS
 from millstream.broker.extensions.console.parameters import headers_of, is_checked, whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element
-from millstream.broker.extensions.console.rendering.layout import form, labelled, page, partition_field, select
+from millstream.broker.extensions.console.rendering.layout import (
+    check_box,
+    folded,
+    form,
+    labelled,
+    link_up,
+    page,
+    partition_field,
+    select,
+)
 from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.extensions.record_files.parsing import Encoders
 from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
@@ -67,8 +77,6 @@ _NEEDS_SCHEMA = "nothing was sent, because Avro's own JSON needs a schema. Choos
 SUBJECTS_MAX = 200
 VERSION_TIMEOUT_S = 30.0
 _WITH_HEADER = re.compile(f"({TEXT}|{HEX}):((?:[0-9a-f][0-9a-f])+)")
-
-Form = Mapping[str, str]
 
 
 @dataclass(slots=True)
@@ -214,40 +222,26 @@ def sending_page(view: NewMessage) -> Html:
     hexadecimal = (HEX, "Hexadecimal")
     lines = (view.value or "").count("\n")
     headers = "\n".join([f"{name}: {text}" for name, text in view.headers])
+    keeps_key = "Without a text, send an empty key, as the original has, instead of no key (null)"
     return page(
         f"Send a message to {view.topic}",
-        element("p", element("a", view.topic, href=address("topics", view.topic)), class_="path"),
+        link_up(view.topic, address("topics", view.topic)),
         element("h1", "Send a message"),
         *[element("p", note, class_="problem") for note in view.notes],
         form(
             address("topics", view.topic, "messages"),
             labelled("Key", element("textarea", view.key, name="key", rows=min(view.key.count("\n") + 1, 8))),
             formats("key", hexadecimal),
-            element(
-                "label",
-                element("input", type="checkbox", name="keeps_empty_key", value="true", checked=True),
-                "Without a text, send an empty key, as the original has, instead of no key (null)",
-                class_="check",
-            )
-            if view.keeps_empty_key
-            else None,
+            check_box("keeps_empty_key", keeps_key, checked=True) if view.keeps_empty_key else None,
             labelled("Partition", partition_field(view.partitions, "By key")),
             partitioner_field() if view.partitions > 1 else None,
             labelled("Value", element("textarea", view.value or "", name="value", rows=min(max(lines + 2, 6), 30))),
             formats("value", hexadecimal),
-            element(
-                "label",
-                element("input", type="checkbox", name="avro_json", value="true"),
-                "The JSON is Avro's own, as kafka-avro-console-consumer prints it",
-                class_="check",
-            )
+            check_box("avro_json", "The JSON is Avro's own, as kafka-avro-console-consumer prints it")
             if view.subjects
             else None,
-            element(
-                "label",
-                element("input", type="checkbox", name="is_null", value="true", checked=view.value is None),
-                "No value (null), which deletes the key in a compacted topic",
-                class_="check",
+            check_box(
+                "is_null", "No value (null), which deletes the key in a compacted topic", checked=view.value is None
             ),
             labelled(
                 "Headers, one in each line",
@@ -256,15 +250,7 @@ def sending_page(view: NewMessage) -> Html:
             button="Send",
         ),
         lines_form(view.topic, formats("key"), formats("value")),
-        *[
-            element(
-                "details",
-                element("summary", f"Schema {subject}"),
-                element("pre", text, tabindex="0"),
-                class_="more",
-            )
-            for subject, text in view.schemas.items()
-        ],
+        *[folded(f"Schema {subject}", element("pre", text, tabindex="0")) for subject, text in view.schemas.items()],
         section="topics",
     )
 

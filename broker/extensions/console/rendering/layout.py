@@ -86,6 +86,8 @@ def page(title: str, *content: object, section: str | None = None, searched: str
 
 _DOCTYPE = Html("<!doctype html>\n")
 _HEADER_END, _MAIN = "</header>", '<main id="content">'
+# An element that only serves changes. None contains its own tag, and users' text has no unescaped quotes.
+_FOR_CHANGES = re.compile(r'(?s)<(\w+)\b[^>]* (?:method="post"|class="action"|data-for="changes").*?</\1>')
 
 
 def completed(whole: Html, user: str | None, warnings: Sequence[str] = ()) -> Html:
@@ -96,9 +98,9 @@ def completed(whole: Html, user: str | None, warnings: Sequence[str] = ()) -> Ht
 
 
 def read_only(whole: Html) -> Html:
-    """A result of `page` without the forms that change something. Forms do not nest, and users' text is escaped."""
+    """A result of `page` without the forms that change something, and without elements with `data_for="changes"`."""
     notice = element("p", "This console is read-only.", class_="quiet")
-    return Html(re.sub(r'(?s)<form[^>]* method="post".*?</form>', "", whole).replace(_MAIN, _MAIN + notice, 1))
+    return Html(_FOR_CHANGES.sub("", whole).replace(_MAIN, _MAIN + notice, 1))
 
 
 ERROR_TITLES = {HTTPStatus.NOT_FOUND: "Not found", HTTPStatus.UNAUTHORIZED: "Log in", HTTPStatus.OK: "No change"}
@@ -119,11 +121,37 @@ def parent_of(path: Sequence[str]) -> str:
     return "/" if path[0] == "nodes" else address(path[0])
 
 
-def inner_page(title: str, content: Html, back: str) -> Html:
+def list_page(title: str, *content: object) -> Html:
+    """The page that has this title in the navigation."""
+    return page(title, element("h1", title), *content, section=dict(NAVIGATION)[title])
+
+
+def item_page(name: str, parent: str, *content: object) -> Html:
+    """The page of one item of the list that has the title `parent` in the navigation."""
+    section = dict(NAVIGATION)[parent]
+    return page(name, link_up(parent, f"/{section}"), element("h1", spaced(name)), *content, section=section)
+
+
+def form_page(title: str, content: Html, back: str) -> Html:
     """A page that belongs to the one at the address `back`."""
-    return page(
-        title, element("p", element("a", "Back", href=back), class_="path"), content, section=back.split("/")[1]
-    )
+    return page(title, link_up("Back", back), content, section=back.split("/")[1])
+
+
+def link_up(text: str, target: str) -> Html:
+    return element("p", element("a", text, href=target), class_="path")
+
+
+def live(*content: object) -> Html:
+    """The part of a page that console.js loads again."""
+    return element("div", *content, id="live", data_refresh=REFRESH_S)
+
+
+def titled(title: str, *content: object, **attributes: object) -> Html:
+    return element("section", element("h2", title), *content, **attributes)
+
+
+def folded(title: object, *content: object) -> Html:
+    return element("details", element("summary", title), *content, class_="more")
 
 
 def problems(notes: Iterable[str]) -> Html:
@@ -151,8 +179,8 @@ def fact_list(*pairs: tuple[str, object]) -> Html:
     )
 
 
-def table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> Html:
-    """An HTML table.
+def table(columns: Sequence[str], rows: Iterable[Sequence[object]], empty: str = "") -> Html:
+    """An HTML table, or the sentence `empty` if there is one and the table has no rows.
 
     A `#` before a name in `columns` marks a numeric column, and is not shown. On a phone, each row is shown as a block,
     with the column names as labels."""
@@ -166,8 +194,9 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> Html:
     ]
     names = [name.lstrip("#") for name in columns]
     body = [element("tr", *cells(row, numeric, names)) for row in rows]
-    content = element("table", element("thead", element("tr", *head)), element("tbody", *body))
-    return scrollable(content)
+    if empty and not body:
+        return element("p", empty, class_="empty")
+    return scrollable(element("table", element("thead", element("tr", *head)), element("tbody", *body)))
 
 
 def scrollable(content: Html) -> Html:
@@ -191,10 +220,10 @@ def cells(row: Sequence[object], numbers: set[int], columns: Sequence[str]) -> I
     ]
 
 
-def filter_field(text: str, label: str) -> Html:
-    return element(
-        "input", type="search", name="filter", value=text, placeholder=label, aria_label=label, autocomplete="off"
-    )
+def filter_form(text: str, label: str, *others: Html) -> Html:
+    """The form that filters the element with the id `results` as one types."""
+    field = text_field("filter", type="search", value=text, placeholder=label, aria_label=label)
+    return element("form", field, *others, class_="bar", role="search", data_live=True)
 
 
 def found_line(shown: int, found: int, noun: str, notes: Sequence[str] = ()) -> Html:
@@ -230,6 +259,11 @@ def text_field(name: str, **attributes: object) -> Html:
     return element("input", name=name, autocomplete="off", **attributes)
 
 
+def check_box(name: str, label: str, *, checked: bool = False) -> Html:
+    box = element("input", type="checkbox", name=name, value="true", checked=checked)
+    return element("label", box, label, class_="check")
+
+
 def topic_name_field(name: str) -> Html:
     """The input field for the name of a new topic."""
     rule = "Use the letters a to z and A to Z, digits, dots, hyphens and underscores: up to 249, without spaces."
@@ -258,8 +292,16 @@ def form(address: str, *fields: object, button: str, present: Mapping[str, str] 
 
 def action(title: str, address: str, *fields: object, button: str, present: Mapping[str, str] | None = None) -> Html:
     """A form that opens when one clicks its title."""
-    content = form(address, *fields, button=button, present=present)
+    return folded_change(title, form(address, *fields, button=button, present=present))
+
+
+def folded_change(title: str, content: Html) -> Html:
     return element("details", element("summary", title), content, class_="action")
+
+
+def preview_form(address: str, *fields: object) -> Html:
+    """A form whose button only shows the effect of a change."""
+    return element("form", *fields, element("button", "Preview"), action=address, class_="fields")
 
 
 def hidden_fields(fields: Mapping[str, object]) -> list[Html]:

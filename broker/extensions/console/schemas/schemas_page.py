@@ -9,7 +9,14 @@ from urllib.parse import quote
 
 from millstream.broker.extensions.console.messages.contents import indent
 from millstream.broker.extensions.console.rendering.html import Html, element
-from millstream.broker.extensions.console.rendering.layout import filter_field, found_line, nothing, page, table
+from millstream.broker.extensions.console.rendering.layout import (
+    filter_form,
+    folded,
+    found_line,
+    list_page,
+    nothing,
+    table,
+)
 from millstream.broker.extensions.console.schemas.subject_page import registration, subject_link
 from millstream.broker.extensions.schemas.values.schemas import AskRegistry
 from millstream.broker.network.http import HttpError
@@ -57,33 +64,26 @@ async def subject_list(ask: AskRegistry | None, text: str) -> SubjectList:
     return SubjectList(subjects, len(names))
 
 
-def schemas_page(view: SubjectList, text: str, *, can_change: bool) -> Html:
+def schemas_page(view: SubjectList, text: str) -> Html:
     if not view.has_registry:
         reason = "This cluster has no schema registry. To start it, set schema.registry.enable=true on every broker."
-        return page("Schemas", element("h1", "Schemas"), element("p", reason, class_="empty"), section="schemas")
+        return list_page("Schemas", element("p", reason, class_="empty"))
     if view.subjects:
         results = table(("Subject", "Type", "#Version", "#Id", "Schema"), map(_row, view.subjects))
     else:
         reason = "No subject has this text in its name." if text else "There are no schemas yet."
         results = nothing(reason, is_partial=bool(view.found))
-    return page(
+    return list_page(
         "Schemas",
-        element("h1", "Schemas"),
-        registration() if can_change else None,
-        element("form", filter_field(text, "Filter subjects"), class_="bar", role="search", data_live=True),
+        registration(),
+        filter_form(text, "Filter subjects"),
         found_line(len(view.subjects), view.found, "subject"),
         element("div", results, id="results"),
-        section="schemas",
     )
 
 
 def _row(each: SubjectView) -> Sequence[object]:
     text = each.schema if each.type == "PROTOBUF" else indent(each.schema, CHARACTERS_MAX)
-    shown = element(
-        "details",
-        element("summary", "Show"),
-        element("pre", text[:CHARACTERS_MAX], tabindex="0"),
-        element("p", "Only the beginning is shown.", class_="quiet") if len(text) > CHARACTERS_MAX else None,
-        class_="more",
-    )
+    rest = element("p", "Only the beginning is shown.", class_="quiet") if len(text) > CHARACTERS_MAX else None
+    shown = folded("Show", element("pre", text[:CHARACTERS_MAX], tabindex="0"), rest)
     return subject_link(each.subject), each.type, each.version, each.id, shown

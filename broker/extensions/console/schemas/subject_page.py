@@ -20,9 +20,10 @@ from millstream.broker.extensions.console.rendering.html import Html, address, e
 from millstream.broker.extensions.console.rendering.layout import (
     action,
     deletion,
+    folded,
     hidden_fields,
+    item_page,
     labelled,
-    page,
     select,
     spaced,
     text_field,
@@ -188,7 +189,7 @@ def registration(subject: str = "", kind: str = "AVRO", text: str = "", version:
     )
 
 
-def subject_page(view: SubjectVersions, *, can_change: bool) -> Html:
+def subject_page(view: SubjectVersions) -> Html:
     left, right = view.left, view.right
     versions = [(str(each), str(each)) for each in reversed(view.versions)]
     text = _text(right)
@@ -215,18 +216,8 @@ def subject_page(view: SubjectVersions, *, can_change: bool) -> Html:
         if left is not None
         else element("p", f"Version {right.version}, {_about(right)}", class_="quiet")
     )
-    return page(
-        view.subject,
-        element("p", element("a", "Schemas", href="/schemas"), class_="path"),
-        element("h1", spaced(view.subject)),
-        comparison,
-        compared,
-        registration(view.subject, right.type, text, right.version)
-        if can_change and len(text) <= CHARACTERS_MAX
-        else None,
-        *_changes(view) if can_change else (),
-        section="schemas",
-    )
+    new_version = registration(view.subject, right.type, text, right.version) if len(text) <= CHARACTERS_MAX else None
+    return item_page(view.subject, "Schemas", comparison, compared, new_version, *_changes(view))
 
 
 def _changes(view: SubjectVersions) -> Iterable[Html]:
@@ -324,8 +315,7 @@ def _marked(tag: str, lines: Sequence[str], kept: set[int], folds: Iterable[tupl
     parts = []
     shown = 0
     for start, end in folds:
-        title = element("summary", f"{end - start:,} equal lines")
-        parts += [text(shown, start), element("details", title, text(start, end), class_="more")]
+        parts += [text(shown, start), folded(f"{end - start:,} equal lines", text(start, end))]
         shown = end
     return join(*parts, text(shown, len(lines)))
 

@@ -30,7 +30,14 @@ from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.extensions.console.parameters import is_checked
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
-from millstream.broker.extensions.console.rendering.layout import REFRESH_S, action, button, labelled, topic_name_field
+from millstream.broker.extensions.console.rendering.layout import (
+    REFRESH_S,
+    action,
+    button,
+    check_box,
+    labelled,
+    topic_name_field,
+)
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.copying import Outcomes, create_copy
@@ -256,23 +263,18 @@ def duplicate_form(topic: str) -> Html:
         address("topics", topic, "duplicate"),
         element("p", "The new topic has the same settings, and as many partitions and replicas.", class_="quiet"),
         labelled("Name of the new topic", topic_name_field("to")),
-        element(
-            "label",
-            element("input", type="checkbox", name="messages", value="true"),
-            "With its present messages. This goes on in the background until this node stops",
-            class_="check",
-        ),
+        check_box("messages", "With its present messages. This goes on in the background until this node stops"),
         button="Copy",
     )
 
 
-def progress_section(topic: str, progress: DuplicateProgress, *, can_change: bool) -> Html:
+def progress_section(topic: str, progress: DuplicateProgress) -> Html:
     """The progress of duplicating a topic, for the top of the new topic's page."""
     source = element("a", progress.source, href=address("topics", progress.source))
     if progress.is_running:
         share = progress.done / progress.total if progress.total else 0
         text = join("Copying from ", source, f": {progress.messages:,} messages so far, {share:.0%}.")
-        stop = button("Stop copying", address("topics", topic, "stop-copying")) if can_change else None
+        stop = button("Stop copying", address("topics", topic, "stop-copying"))
         content = element("div", element("p", text), stop, class_="empty")
     elif progress.error:
         text = join("This copy of ", source, f" is incomplete, with {progress.messages:,} messages: ")

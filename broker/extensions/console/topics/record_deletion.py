@@ -8,15 +8,13 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
 from http import HTTPStatus
-from typing import Annotated
-
-import msgspec
 
 from millstream.broker.client.client import Client
 from millstream.broker.extensions.console.confirmation import (
     Effect,
     Unchanged,
     confirm,
+    effect_of,
     is_from_page,
     preview_page,
     require_name,
@@ -24,18 +22,27 @@ from millstream.broker.extensions.console.confirmation import (
 from millstream.broker.extensions.console.gateway.permissions import DELETE_RECORDS
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.operations import run_operation
-from millstream.broker.extensions.console.parameters import OFFSET_MAX, milliseconds, unused_field, whole_number
-from millstream.broker.extensions.console.rendering.html import Html, address, element
+from millstream.broker.extensions.console.parameters import (
+    Index,
+    Offset,
+    json_field,
+    milliseconds,
+    one_of,
+    unused_field,
+    whole_number,
+)
+from millstream.broker.extensions.console.rendering.html import Html, address
 from millstream.broker.extensions.console.rendering.layout import (
     as_sentence,
+    folded_change,
     labelled,
     number,
     number_field,
+    preview_form,
     select,
     table,
 )
 from millstream.broker.extensions.console.rendering.times import time_field
-from millstream.broker.extensions.console.topics.topic_actions import INT32_MAX
 from millstream.broker.metadata import NO_LEADER, TopicImage, name_some
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.record_deletion import (
@@ -49,9 +56,6 @@ from millstream.broker.operations.record_deletion import (
 from millstream.protocol import KafkaError, TopicPartition
 
 TIMEOUT_S = 5.0
-
-Partition = Annotated[int, msgspec.Meta(ge=0, le=INT32_MAX)]
-Offset = Annotated[int, msgspec.Meta(ge=0, le=OFFSET_MAX)]
 
 
 class Before(StrEnum):
@@ -97,9 +101,7 @@ class DeletionView:
 async def preview_deletion(visitor: Visitor, topic: TopicImage, parameters: Mapping[str, str]) -> Deletion:
     """The plan for the fields `before`, `time`, `offset` and `partition`. Raises HttpError."""
     visitor.require(DELETE_RECORDS, topic.name)
-    before = next((each for each in Before if each == parameters.get("before", Before.END)), None)
-    if before is None:
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"before must be one of {', '.join(Before)}")
+    before = one_of(parameters, "before", CHOICES, Before.END)
     if reason := unused_field(parameters, "before", before, CHOICES):
         raise HttpError(HTTPStatus.BAD_REQUEST, reason)
     limit = milliseconds(parameters, "time") if before is Before.TIME else whole_number(parameters, "offset")
@@ -129,10 +131,7 @@ async def preview_deletion(visitor: Visitor, topic: TopicImage, parameters: Mapp
 async def delete_messages(visitor: Visitor, topic: TopicImage, form: Mapping[str, str]) -> str:
     """Returns a sentence about the result. The field `offsets` is JSON: {"0": 120, "1": 99}."""
     visitor.require(DELETE_RECORDS, topic.name)
-    try:
-        offsets = msgspec.json.decode(form.get("offsets", ""), type=dict[Partition, Offset])
-    except msgspec.DecodeError as error:
-        raise HttpError(HTTPStatus.BAD_REQUEST, f'offsets must look like {{"0": 120, "1": 99}}: {error}') from None
+    offsets = json_field(form, "offsets", dict[Index, Offset], '{"0": 120, "1": 99}')
     led, notes = _with_leader(topic, sorted(offsets))
     plan = await run_operation(visitor, partial(_planned, offsets={one: offsets[one[1]] for one in led}), TIMEOUT_S)
     if is_from_page(form):
@@ -164,21 +163,14 @@ def _planned(client: Client, offsets: Mapping[TopicPartition, int]) -> Deletion:
 
 def deletion_form(topic: str, partition_field: Html) -> Html:
     """The form that deletes messages. Its button only shows a preview."""
-    return element(
-        "details",
-        element("summary", "Delete messages"),
-        element(
-            "form",
-            labelled("Messages", select("before", [(each.value, text) for each, text in CHOICES.items()], "")),
-            time_field("Time"),
-            labelled("Offset", number_field("offset")),
-            labelled("Partition", partition_field),
-            element("button", "Preview"),
-            action=address("topics", topic, "deletion"),
-            class_="fields",
-        ),
-        class_="action",
+    content = preview_form(
+        address("topics", topic, "deletion"),
+        labelled("Messages", select("before", [(each.value, text) for each, text in CHOICES.items()], "")),
+        time_field("Time"),
+        labelled("Offset", number_field("offset")),
+        labelled("Partition", partition_field),
     )
+    return folded_change("Delete messages", content)
 
 
 def deletion_page(plan: Deletion, topic: TopicImage) -> Html:
@@ -194,13 +186,11 @@ def _effect(plan: Deletion, topic: TopicImage, offsets: Mapping[int, int]) -> Ef
         (index, number(before - first), number(first), number(before - 1))
         for (_, index), (first, before, _) in plan.cuts.items()
     ]
-    return Effect(
+    return effect_of(
+        plan,
+        "Delete the messages",
         title=f"Delete messages of {topic.name}",
-        button="Delete the messages",
-        losses=plan.losses,
         basis=[topic.topic_id.hex(), offsets],
-        counts=plan.counts,
-        notes=plan.notes,
         details=table(("Partition", "#Offsets", "#First one", "#Last one"), rows) if rows else None,
         name=topic.name,
     )

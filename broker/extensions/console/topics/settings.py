@@ -3,18 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
 from typing import TypeVar
 
 from millstream.broker.client.configs import Alterations
 from millstream.broker.extensions.console.cluster.cluster_views import SettingView
-from millstream.broker.extensions.console.confirmation import Form, Unchanged, confirm
+from millstream.broker.extensions.console.confirmation import Form, Unchanged, confirm, effect_of
 from millstream.broker.extensions.console.gateway.visitor import Visitor
-from millstream.broker.extensions.console.operations import effect_of, run_operation
+from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.rendering.html import Html, element
-from millstream.broker.extensions.console.rendering.layout import action, fingerprint, labelled, table, text_field
+from millstream.broker.extensions.console.rendering.layout import (
+    action,
+    fingerprint,
+    folded,
+    labelled,
+    table,
+    text_field,
+    titled,
+)
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.settings import plan_settings, settings_change
 from millstream.broker.text.amounts import plain_duration
@@ -43,14 +51,10 @@ class SettingChange:
             raise HttpError(HTTPStatus.BAD_REQUEST, reason)
         return cls(kind, resource, name, value and plain_duration(name, value))
 
-    def applied_to(self, own: Mapping[str, str]) -> dict[str, str]:
-        """The resource's `own` settings after the change. Raises Unchanged."""
-        after = {name: text for name, text in own.items() if name != self.name}
-        if self.value is not None:
-            after[self.name] = self.value.strip()
-        if after == own:
+    def require_change(self, own: Mapping[str, str]) -> None:
+        """Raises Unchanged if the resource's `own` settings would stay the same."""
+        if own.get(self.name) == (self.value and self.value.strip()):
             raise Unchanged(f"{self.name} has this value already")
-        return after
 
     async def send(self, visitor: Visitor, warn: Callable[[str], None] | None = None) -> None:
         change = settings_change(self.kind, self.resource, self._alterations())
@@ -62,35 +66,28 @@ class SettingChange:
             visitor,
             lambda client: plan_settings(client, self.kind, self.resource, self._alterations(), inherited=inherited),
         )
+        if not plan.losses:
+            return
         title = f"Change {self.name} {place}" if self.value else f"Use the default of {self.name} {place}"
         notes = list(plan.notes)
         if self.kind is ResourceType.BROKER and visitor.view.has_authorizer:
             notes.append("Topics whose settings you may not see are not listed.")
         ids = [topic.topic_id.hex() for name in plan.topics if (topic := visitor.view.topic(name))]
-        shown = replace(plan, title=title, notes=notes)
-        confirm(
-            form, effect_of(shown, "Change the setting", basis=[self.value, ids], amount=plan.lost, is_estimate=True)
-        )
+        confirm(form, effect_of(plan, "Change the setting", title=title, notes=notes, basis=[self.value, ids]))
 
     def _alterations(self) -> Alterations:
         return Alterations(delete=[self.name]) if self.value is None else Alterations(set={self.name: self.value})
 
 
 def settings_section(
-    settings: Sequence[S], columns: Sequence[str], row: Callable[[S], Sequence[object]], change: Html | None
+    settings: Sequence[S], columns: Sequence[str], row: Callable[[S], Sequence[object]], change: Html
 ) -> Html:
     """The settings section of a page: the changed settings, all settings, and the form `change`."""
     changed = [setting for setting in settings if setting.is_changed]
-    return element(
-        "section",
-        element("h2", "Settings"),
+    return titled(
+        "Settings",
         table(columns, map(row, changed)) if changed else element("p", "All settings have their defaults."),
-        element(
-            "details",
-            element("summary", f"All {len(settings)} settings"),
-            table(columns, map(row, settings)),
-            class_="more",
-        ),
+        folded(f"All {len(settings)} settings", table(columns, map(row, settings))),
         change,
         id="settings",
     )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
 
@@ -11,14 +10,15 @@ from millstream.broker.extensions.console.confirmation import (
     Effect,
     Form,
     confirm,
+    effect_of,
     is_from_page,
     require_name,
 )
 from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_TOPIC_SETTINGS
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.groups.group_views import GroupReader, lag_text
-from millstream.broker.extensions.console.operations import effect_of, run_operation
-from millstream.broker.extensions.console.parameters import pairs_of, whole_number
+from millstream.broker.extensions.console.operations import run_operation
+from millstream.broker.extensions.console.parameters import INT16_MAX, INT32_MAX, pairs_of, whole_number
 from millstream.broker.extensions.console.topics.settings import SettingChange
 from millstream.broker.metadata import TopicImage, name_some
 from millstream.broker.network.http import HttpError
@@ -28,9 +28,7 @@ from millstream.broker.security import CREATE_TOPIC
 from millstream.broker.text.amounts import plain_duration
 from millstream.protocol.config_numbers import ResourceType
 
-TIMEOUT_MS = 15_000
-# The largest replication factor and number of partitions that fit into the fields of a request.
-INT16_MAX, INT32_MAX = 2**15 - 1, 2**31 - 1
+TIMEOUT_S = 15.0
 # How many groups a confirmation lists with their lag.
 GROUPS_SHOWN = 10
 
@@ -53,7 +51,7 @@ async def create_topic(visitor: Visitor, form: Form, warn: Warn) -> str:
         whole_number(form, "replicas", INT16_MAX) or BROKER_DEFAULT,
         {key: plain_duration(key, value) for key, value in settings.items()},
     )
-    await run_operation(visitor, topic.create, TIMEOUT_MS / 1000)
+    await run_operation(visitor, topic.create, TIMEOUT_S)
     await run_operation(visitor, partial(warn_of_settings, topic=name, warn=warn))
     return name
 
@@ -64,7 +62,7 @@ async def change_topic_setting(visitor: Visitor, topic: TopicImage, form: Form, 
         visitor.require(DESCRIBE_TOPIC_SETTINGS, topic.name)
         settings = visitor.view.topic_settings(topic.name)
         assert settings is not None
-        change.applied_to(settings.own)
+        change.require_change(settings.own)
         defaults = {each.name: each.value for _, each in settings.with_defaults() if each.value is not None}
         await change.confirm(visitor, form, f"of {topic.name}", defaults)
     await change.send(visitor, warn)
@@ -76,7 +74,7 @@ async def delete_topic(visitor: Visitor, topic: TopicImage, form: Form, groups: 
         plan = await run_operation(visitor, partial(plan_deletion, topics=[topic.name]))
         confirm(form, await _deletion_effect(visitor, topic, plan, groups))
     require_name(form, topic.name)
-    await run_operation(visitor, partial(plan.apply_all, warn=warn), TIMEOUT_MS / 1000)
+    await run_operation(visitor, partial(plan.apply_all, warn=warn), TIMEOUT_S)
 
 
 async def _deletion_effect(visitor: Visitor, topic: TopicImage, plan: Deletion, groups: GroupReader) -> Effect | None:
@@ -84,25 +82,21 @@ async def _deletion_effect(visitor: Visitor, topic: TopicImage, plan: Deletion, 
     names = name_some([each.group for each in readers.groups])
     lags = [f"Offsets that {each.group} has not finished: {lag_text(each)}." for each in readers.groups[:GROUPS_SHOWN]]
     losses = [*plan.losses, f"These groups lose their offsets in it: {names}."] if names else plan.losses
-    return effect_of(
-        replace(plan, losses=losses, counts=[*plan.counts, *lags], notes=readers.notes),
-        "Delete",
-        basis=[topic.topic_id.hex(), len(topic.partitions)],
-        amount=sum(map(len, plan.ranges.values())),
-        is_estimate=True,
-        name=topic.name,
-    )
+    if not losses:
+        return None
+    counts, basis = [*plan.counts, *lags], [topic.topic_id.hex(), len(topic.partitions)]
+    return effect_of(plan, "Delete", losses=losses, counts=counts, notes=readers.notes, basis=basis, name=topic.name)
 
 
 async def add_partitions(visitor: Visitor, topic: TopicImage, form: Form, warn: Warn) -> None:
     count = whole_number(form, "partitions", INT32_MAX) or 0
     plan = await run_operation(visitor, partial(plan_growth, topic=topic.name, count=count))
     if is_from_page(form):
-        confirm(form, effect_of(plan, "Add the partitions"))
+        confirm(form, effect_of(plan, "Add the partitions") if plan.losses else None)
     elif plan.strands_values and form.get("confirm") != topic.name:
         raise HttpError(
             HTTPStatus.BAD_REQUEST,
             "nothing has changed, because keys would move to other partitions. If compaction is on, it then keeps "
             f"their old values for ever. To accept that, add confirm={topic.name}",
         )
-    await run_operation(visitor, partial(plan.apply, warn=warn), TIMEOUT_MS / 1000)
+    await run_operation(visitor, partial(plan.apply, warn=warn), TIMEOUT_S)

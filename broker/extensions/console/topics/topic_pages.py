@@ -33,12 +33,18 @@ from millstream.broker.extensions.console.rendering.layout import (
     action,
     button,
     cells,
+    check_box,
     deletion,
     duration,
     fact_list,
-    filter_field,
+    filter_form,
+    folded,
     found_line,
+    hidden_fields,
+    item_page,
     labelled,
+    link_up,
+    list_page,
     no_topics,
     nothing,
     number,
@@ -50,6 +56,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     size,
     table,
     text_field,
+    titled,
     topic_name_field,
 )
 from millstream.broker.extensions.console.topics.duplicates import duplicate_form, progress_section
@@ -61,7 +68,7 @@ PERMISSIONS_MAX = 100
 COLUMNS = {key: "Offsets" if key == "records" else key.capitalize() for key in SORT_KEYS}
 
 
-def topics_page(view: TopicList, query: TopicQuery, *, can_change: bool) -> Html:
+def topics_page(view: TopicList, query: TopicQuery) -> Html:
     text, with_internal = query.text, query.with_internal
 
     def heading(key: SortKey) -> Html:
@@ -94,35 +101,17 @@ def topics_page(view: TopicList, query: TopicQuery, *, can_change: bool) -> Html
         results = element("p", "No topic has this text in its name.", class_="empty")
     else:
         results = no_topics()
-    return page(
+    return list_page(
         "Topics",
-        element("h1", "Topics"),
-        _creation() if can_change else None,
-        element(
-            "form",
-            filter_field(text, "Filter topics"),
-            element("input", type="hidden", name="sort", value=query.sort),
-            element("input", type="hidden", name="order", value="desc" if query.is_descending else "asc"),
-            element(
-                "label",
-                element("input", type="checkbox", name="internal", value="true", checked=with_internal),
-                "Internal topics",
-                class_="check",
-            ),
-            class_="bar",
-            role="search",
-            data_live=True,
+        _creation(),
+        filter_form(
+            text,
+            "Filter topics",
+            *hidden_fields({"sort": query.sort, "order": "desc" if query.is_descending else "asc"}),
+            check_box("internal", "Internal topics", checked=with_internal),
         ),
         found_line(view.found, view.found, "topic"),
-        element(
-            "div",
-            problems(view.notes),
-            results,
-            _other_pages(view, query),
-            id="results",
-            data_refresh=REFRESH_S,
-        ),
-        section="topics",
+        element("div", problems(view.notes), results, _other_pages(view, query), id="results", data_refresh=REFRESH_S),
     )
 
 
@@ -201,15 +190,12 @@ def retention_text(retention: Retention | None, partitions: int) -> str:
     return text or "for ever"
 
 
-def topic_page(
-    view: TopicDetails, messages: Messages, query: MessageQuery, *, time: str, until: str, can_change: bool
-) -> Html:
+def topic_page(view: TopicDetails, messages: Messages, query: MessageQuery, *, time: str, until: str) -> Html:
     row = view.summary
-    return page(
+    return item_page(
         row.name,
-        element("p", element("a", "Topics", href="/topics"), class_="path"),
-        element("h1", row.name),
-        progress_section(row.name, view.copying, can_change=can_change) if view.copying else None,
+        "Topics",
+        progress_section(row.name, view.copying) if view.copying else None,
         fact_list(
             ("Offsets", join(number(row.records), OFFSETS_MEANING)),
             ("Size", size(row.size_bytes)),
@@ -217,29 +203,27 @@ def topic_page(
             ("Groups", element("a", "show", href=address("topics", row.name, "groups"))),
             ("Settings", element("a", _changed_count(view), href="#settings")),
         ),
-        messages_section(view, messages, query, time, until, can_change=can_change),
-        element(
-            "section",
-            element("h2", "Partitions"),
+        messages_section(view, messages, query, time, until),
+        titled(
+            "Partitions",
             problems(view.partition_notes),
             _partition_table(view),
-            _more_partitions(row) if can_change else None,
-            move_form(row.name, row.replicas) if can_change else None,
+            _more_partitions(row),
+            move_form(row.name, row.replicas),
             id="partitions",
         ),
-        _settings_section(view, can_change=can_change),
+        _settings_section(view),
         _permissions_section(view.permissions),
-        duplicate_form(row.name) if can_change else None,
-        deletion_form(row.name, partition_field(row.partitions, "All")) if can_change else None,
-        deletion(f"Delete {row.name}", address("topics", row.name, "delete")) if can_change else None,
-        section="topics",
+        duplicate_form(row.name),
+        deletion_form(row.name, partition_field(row.partitions, "All")),
+        deletion(f"Delete {row.name}", address("topics", row.name, "delete")),
     )
 
 
 def topic_groups_page(name: str, view: TopicGroups) -> Html:
     return page(
         f"Groups of {name}",
-        element("p", element("a", name, href=address("topics", name)), class_="path"),
+        link_up(name, address("topics", name)),
         element("h1", "Groups"),
         problems(view.notes),
         group_lags(view.groups) if view.groups else nothing("No group reads this topic.", is_partial=bool(view.notes)),
@@ -286,7 +270,7 @@ def _partition_table(view: TopicDetails) -> Html:
     )
     return join(
         table(columns, map(row, troubled[:PARTITIONS_LISTED])) if troubled else None,
-        element("details", element("summary", title), all_of_them, class_="more"),
+        folded(title, all_of_them),
     )
 
 
@@ -310,25 +294,24 @@ def _partition_row(topic: str, partition: PartitionView) -> Sequence[object]:
     )
 
 
-def _settings_section(view: TopicDetails, *, can_change: bool) -> Html:
+def _settings_section(view: TopicDetails) -> Html:
     settings, target = view.settings, address("topics", view.summary.name, "settings")
 
     def row(setting: SettingView) -> Sequence[object]:
-        removal = button(DEFAULT_BUTTON, target, name=setting.name) if can_change and setting.is_changed else None
+        removal = button(DEFAULT_BUTTON, target, name=setting.name) if setting.is_changed else None
         return element("code", setting.name), *setting_texts(setting.name, setting.value, setting.default), removal
 
     if not settings:
-        return element("section", element("h2", "Settings"), element("p", "You may not see them.", class_="empty"))
-    change = setting_form(target, {each.name: each.value or "" for each in settings}) if can_change else None
+        return titled("Settings", element("p", "You may not see them.", class_="empty"))
+    change = setting_form(target, {each.name: each.value or "" for each in settings})
     return settings_section(settings, ("Setting", "Value", "Default", ""), row, change)
 
 
 def _permissions_section(sentences: list[str] | None) -> Html | None:
     if sentences is None:
         return None
-    return element(
-        "section",
-        element("h2", "Who may read and write"),
+    return titled(
+        "Who may read and write",
         element(
             "ul",
             *[element("li", sentence) for sentence in sentences[:PERMISSIONS_MAX]],

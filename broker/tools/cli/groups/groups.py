@@ -19,12 +19,13 @@ from millstream.broker.client.groups import (
     uncommitted_offsets,
 )
 from millstream.broker.client.share_groups import Queue, ShareOffset, describe_queue
+from millstream.broker.health.group_causes import find_causes
 from millstream.broker.health.groups import start_text
 from millstream.broker.operations.groups import plan_deletion
 from millstream.broker.operations.redrive_progress import has_redrive_progress
 from millstream.broker.text.topic_names import CONSUMER_OFFSETS
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_if_incomplete
-from millstream.broker.tools.cli.groups.lag_causes import Explanation, explain
+from millstream.broker.tools.cli.groups.lag_causes import Explanation
 from millstream.broker.tools.cli.groups.pausing import pause, resume, sentences
 from millstream.broker.tools.cli.groups.redrive import redrive
 from millstream.broker.tools.cli.groups.reset_offsets import reset_offsets
@@ -211,7 +212,9 @@ def _explained(
         positions[key] = position if isinstance(position, int) else None
         if row["lag"]:
             lagging.append(key)
-    return explain(client, description, positions, sorted(lagging), is_paused=queue is not None and queue.is_paused)
+    is_paused = queue is not None and queue.is_paused
+    causes = find_causes(client, description, positions, sorted(lagging), is_paused=is_paused)
+    return Explanation(causes, description.recent, bool(causes or lagging) and not is_paused)
 
 
 def _show_state(description: GroupDescription, rows: list[Row], queue: Queue | None, uncommitted: Uncommitted) -> None:

@@ -176,19 +176,7 @@ def test_confirmation_does_not_count_for_another_topic_with_the_name_or_for_a_ne
 def test_busy_topic_can_be_deleted(node, console, topic):
     node.create(topic, "a")
     shown = console.submit(f"/topics/{topic}/delete")
-    node.write(topic, "bcd")
-
-    again = shown.confirm(confirm=topic)
-    node.write(topic, "e" * 20)
-
-    assert re.search("the numbers have grown.* partition: 4", again.text)
-    assert again.confirm(confirm=topic) == CHANGED
-
-
-def test_few_new_records_need_no_second_confirmation(node, console, topic):
-    node.create(topic, "a" * 20)
-    shown = console.submit(f"/topics/{topic}/delete")
-    node.write(topic, "b")
+    node.write(topic, "b" * 20)
 
     assert shown.confirm(confirm=topic) == CHANGED
 
@@ -272,11 +260,11 @@ def test_redrive_shows_how_many_jobs_go_to_whom(node, console, topic):
     shown = console.submit(f"/groups/{topic}/redrive")
     fail_jobs(node, topic, [(topic, 1), (topic, 2)])
 
-    again = shown.confirm()
-
-    assert f"get them again: {topic}-audit. Jobs that are sent at once: 3." in again.text
+    assert f"get them again: {topic}-audit. Jobs that are sent at once: 1." in shown.text
     assert node.read(topic) == "abc"
-    assert again.confirm() == CHANGED
+    assert shown.confirm() == CHANGED
+    assert node.read(topic) == "abca"
+    assert console.submit(f"/groups/{topic}/redrive").confirm() == CHANGED
     assert node.read(topic) == "abcabc"
 
 

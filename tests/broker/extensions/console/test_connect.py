@@ -41,7 +41,7 @@ def test_connectors_have_their_state_tasks_and_error(worker: ConnectWorker) -> N
     [connector] = view.connectors
     assert (connector.state, [task.state for task in connector.tasks]) == ("RUNNING", ["RUNNING", "FAILED"])
     assert (connector.settings["topics"], connector.failed) == ("orders", 1)
-    pages = str(connect_page(view, can_change=True)) + str(connector_page(connector, can_change=True))
+    pages = str(connect_page(view)) + str(connector_page(connector))
     assert "ConnectException: jdbc:mysql://(hidden)@db/x is down" in pages
     assert "1 of 2 running" in pages
     assert "&lt;b&gt;archive" in pages
@@ -311,7 +311,7 @@ def test_all_settings_are_hidden_while_the_declarations_are_missing(worker, stat
     view = asyncio.run(clusters.find(worker.address, "a"))
 
     assert (view.settings["file"], view.settings["password"]) == ("(hidden)", "(hidden)")
-    assert "all are hidden" in str(connector_page(view, can_change=False))
+    assert "all are hidden" in str(connector_page(view))
     worker.plugin_status = 200
     assert asyncio.run(clusters.find(worker.address, "a")).secrets_note == "Passwords and keys are hidden."
 
@@ -323,4 +323,4 @@ def test_failed_connector_is_shown_when_the_list_is_shortened(worker: ConnectWor
 
     view = asyncio.run(ConnectClusters(worker.url).read(timeout_s=60))
 
-    assert "z-broken" in connect_page(view, can_change=False)
+    assert "z-broken" in connect_page(view)

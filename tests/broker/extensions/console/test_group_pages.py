@@ -7,10 +7,9 @@ from typing import Any
 
 import pytest
 
-from millstream.broker.extensions.console.groups.group_causes import GroupCauses
 from millstream.broker.extensions.console.groups.group_members import describe_groups
 from millstream.broker.extensions.console.groups.group_pages import group_page, groups_page
-from millstream.broker.extensions.console.groups.group_views import GroupList, GroupView, LagView
+from millstream.broker.extensions.console.groups.group_views import GroupCauses, GroupList, GroupView, LagView
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.protocol import Request
 from millstream.protocol.errors import ErrorCode
@@ -33,7 +32,7 @@ def test_page_of_a_group_shows_the_partitions_that_lag_most() -> None:
     partitions = [LagView("orders", number, 0, number, number, 1.0, None) for number in range(3000)]
     group = GroupView("billing", "Empty", 1, [], partitions, 1, 1, 1.0, "classic", None)
 
-    page = group_page(group, GroupList([group]), GroupCauses([], (), ()), [], can_change=True)
+    page = group_page(group, [], GroupCauses(), [])
 
     assert page.index(">2,999<") < page.index(">2,800<")
     assert ">2,799<" not in page

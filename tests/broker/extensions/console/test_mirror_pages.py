@@ -23,7 +23,7 @@ def test_thousands_of_partitions_are_on_several_pages() -> None:
     topics = [TopicStatus("orders", "MIRRORING", partitions=partitions)]
     mirror = MirrorStatus("main", topics=topics, totals=Totals(partitions=10_000, states={"MIRRORING": 1}))
 
-    page = mirror_page(mirror, can_change=True, skip=200)
+    page = mirror_page(mirror, skip=200)
 
     assert "Partitions 201 to 400 of 10,000." in page
     assert 'href="/mirrors/main?skip=0"' in page
@@ -44,7 +44,7 @@ def test_pages_say_what_failed_and_what_the_copy_lacks() -> None:
         totals=Totals(1, 2, {"FAILED": 1}, 1200, 90_000, 4),
     )
 
-    listed, page = mirrors_page([mirror]), mirror_page(mirror, can_change=True)
+    listed, page = mirrors_page([mirror]), mirror_page(mirror)
 
     assert "source not reachable" in listed
     assert "1,200" in listed
@@ -57,7 +57,7 @@ def test_page_of_a_site_shows_its_warning_and_offers_no_promotion() -> None:
     settings = {"mirror.direction": "out", "mirror.merge": "true"}
     mirror = MirrorStatus("north", "centre:9092", warning="two sites have the same name", settings=settings)
 
-    page = mirror_page(mirror, can_change=True)
+    page = mirror_page(mirror)
 
     assert "wo sites have the same name" in page
     assert ("Target" in page, "Source" in page, "promote" in page) == (True, False, False)
@@ -70,7 +70,7 @@ def test_totals_are_not_exact_while_a_partition_is_unknown() -> None:
         for lag, behind_ms in partitions:
             of_node.add(lag, behind_ms)
         totals.add_progress(of_node)
-        return text_of(mirror_page(MirrorStatus("main", totals=totals), can_change=False))
+        return text_of(mirror_page(MirrorStatus("main", totals=totals)))
 
     assert "Lag unknown Behind unknown" in shown((0, 0), (None, None))
     assert "Lag 500 Behind unknown" in shown((0, 0), (500, None))
@@ -167,6 +167,4 @@ def test_mirror_is_shown_paused_and_resumed(tmp_path: Path) -> None:
 def test_page_says_when_it_leaves_out_some_of_what_was_not_copied() -> None:
     skipped = [Skipped("topic", f"topic-{number}", "It exists here.") for number in range(201)]
 
-    assert "The first 200 of 201." in mirror_page(
-        MirrorStatus("main", skipped=skipped, totals=Totals()), can_change=True
-    )
+    assert "The first 200 of 201." in mirror_page(MirrorStatus("main", skipped=skipped, totals=Totals()))

@@ -59,7 +59,7 @@ def test_setting_is_changed_for_one_node_and_for_all(console: ConsoleClient) -> 
         ({"name": "log.cleaner.backoff.ms", "value": "soon"}, "it must be a whole number"),
         ({"name": "node.id", "value": "7"}, "node.id"),
         ({"name": "log.cleaner.backof.ms", "value": "7"}, "did you mean log.cleaner.backoff.ms?"),
-        ({"name": "log.cleaner.backoff.ms", "value": "7", "for": "some"}, "for must be node or all"),
+        ({"name": "log.cleaner.backoff.ms", "value": "7", "for": "some"}, "for must be one of node, all"),
     ],
 )
 def test_wrong_setting_is_refused_as_on_the_command_line(

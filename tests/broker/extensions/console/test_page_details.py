@@ -32,10 +32,12 @@ def test_read_only_console_says_so_and_has_no_form_that_changes_something(tmp_pa
     with node:
         node.create("orders", "a")
         commit_offsets(node.client, "billing", {("orders", 0): 0})
-        pages = [console.page(path) for path in ("/", "/topics/orders", "/groups/billing", *previews)]
+        pages = [console.page(path) for path in ("/", "/topics/orders", "/groups/billing", "/moves", *previews)]
 
     assert all("This console is read-only" in page and 'method="post"' not in page for page in pages)
     assert "Search messages" in pages[1]
+    assert re.findall("<button[^>]*>([^<]*)", "".join(pages)) == ["Show", "Follow new messages"]
+    assert "Send a message" not in pages[1]
     assert "read-only" not in (page := site[1].page(previews[0])) and 'method="post"' in page
 
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 import json
 import re
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
 from support.mirrors import connected
 from support.processes.console_client import ConsoleClient, console_url
-from support.toolchains.browser import Tab
+from support.toolchains.browser import Tab, UserTab
 from support.waiting import wait_until
 
 import millstream
@@ -110,6 +110,26 @@ def test_file_of_the_page_gets_the_rows_that_following_adds(cluster, console, ta
 
     lines = console.page(link.removeprefix(console.url)).splitlines()
     assert [json.loads(line)["value"] for line in lines] == ["first", "second"]
+
+
+def test_more_tabs_follow_than_a_browser_has_connections(cluster, console, tab, topic):
+    def wait_for(shown, text):
+        wait_until(lambda: text in (shown.evaluate("document.body.innerText") or ""), text)
+
+    cluster.create_topic(topic)
+    with ExitStack() as opened:
+        tabs = []
+        for _ in range(7):
+            tabs.append(newest := opened.enter_context(closing(UserTab(tab, f"{console.url}/topics/{topic}"))))
+            wait_for(newest, FOLLOW)
+            newest.evaluate("document.getElementById('follow').click()")
+            wait_for(newest, "Waiting for new messages.")
+        write(cluster, topic, ["while hidden"])
+
+        for each in tabs:
+            each.show()
+            wait_for(each, "while hidden")
+            assert each.evaluate("document.querySelectorAll('#list > *').length") == 1
 
 
 def test_compaction_during_a_pause_gets_a_mark(cluster, console, tab, topic):
