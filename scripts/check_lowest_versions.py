@@ -40,13 +40,13 @@ TESTS = {
     "pyyaml": ["tests/broker/extensions/setup/test_reader.py"],
     "pyjwt": ["tests/broker/security/test_oauthbearer.py"],
     "gssapi": ["tests/broker/security/test_kerberos.py"],
-    "fastavro": ["tests/broker/extensions/schemas/test_value_round_trips.py"],
+    "fastavro": ["tests/broker/schemas/test_value_round_trips.py"],
     "jsonschema-rs": [
-        "tests/broker/extensions/schemas/test_json_schemas.py",
-        "tests/broker/extensions/schemas/test_json_values.py",
+        "tests/broker/schemas/test_json_schemas.py",
+        "tests/broker/schemas/test_json_values.py",
     ],
-    "grpcio-tools": ["tests/broker/extensions/schemas/test_protobuf_schemas.py"],
-    "googleapis-common-protos": ["tests/broker/extensions/schemas/test_protobuf_schemas.py"],
+    "grpcio-tools": ["tests/broker/schemas/test_protobuf_schemas.py"],
+    "googleapis-common-protos": ["tests/broker/schemas/test_protobuf_schemas.py"],
     "obstore": ["tests/broker/extensions/tiering/test_cloud_store.py"],
 }
 

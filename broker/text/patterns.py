@@ -2,7 +2,7 @@
 
 Python's `re` has no time limit and keeps the GIL, so even on a thread it can stop a node for hours. These patterns are
 matched by the package `regex` instead. Kafka reads them with RE2/J or with Java's `Pattern`, so what `regex` lacks or
-reads differently is rewritten. The patterns of JSON schemas have their own engine, in extensions/schemas/json_schema.
+reads differently is rewritten. The patterns of JSON schemas have their own engine, in schemas/json_schema.
 """
 
 from __future__ import annotations

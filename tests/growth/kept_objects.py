@@ -11,7 +11,6 @@ from functools import lru_cache
 from types import CodeType, FunctionType, ModuleType
 
 from millstream.broker.extensions.admin.timings import Timings
-from millstream.broker.extensions.schemas.model_cache import ModelCache
 from millstream.broker.log import LogManager
 from millstream.broker.log.segments.log_segments import ReadPositions
 from millstream.broker.log.segments.newest_writes import NewestWrites, WriteMemory
@@ -19,6 +18,7 @@ from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log.log_storage import LogStorage
 from millstream.broker.partition.first_batches import FirstBatches, _Previous
 from millstream.broker.partition.sequence_gaps import SequenceGaps, _Gap
+from millstream.broker.schemas.model_cache import ModelCache
 from millstream.protocol.messages.fetch import FetchRequest
 from millstream.raft import Entry
 

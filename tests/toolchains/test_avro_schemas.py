@@ -11,8 +11,8 @@ from support.codecs import kafka_java
 from support.schemas.random_avro import changed, random_schema
 from support.toolchains.installs import need, skipping_what_fails
 
-from millstream.broker.extensions.schemas.avro.compatibility import avro_problems
-from millstream.broker.extensions.schemas.avro.schema import parse_avro
+from millstream.broker.schemas.avro.compatibility import avro_problems
+from millstream.broker.schemas.avro.schema import parse_avro
 
 pytestmark = pytest.mark.toolchain
 

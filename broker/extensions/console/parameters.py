@@ -18,9 +18,9 @@ from millstream.broker.extensions.console.messages.condition import Condition, P
 from millstream.broker.extensions.console.messages.contents import CHOICES, Format
 from millstream.broker.extensions.console.messages.messages import COUNT_DEFAULT, MESSAGES_MAX, MessageQuery
 from millstream.broker.extensions.console.messages.positions import Bookmark, parse_positions
-from millstream.broker.extensions.schemas.values.exact_key import ExactKey
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.partitioners import Partitioner
+from millstream.broker.schemas.values.exact_key import ExactKey
 from millstream.broker.text.amounts import relative_time_ms
 from millstream.broker.text.number_types import NumberType
 from millstream.broker.text.times import check_milliseconds, iso_milliseconds

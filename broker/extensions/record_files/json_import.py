@@ -18,16 +18,16 @@ from millstream.broker.extensions.record_files.json_export import original_of, p
 from millstream.broker.extensions.record_files.json_usual import usual_records, usual_timestamps
 from millstream.broker.extensions.record_files.line_checks import ONE_LINE_EACH, InvalidLine, Lines
 from millstream.broker.extensions.record_files.parsing import Encoders, Reporter, each_line
-from millstream.broker.extensions.schemas.values.framing import SIDES, Side, framed, schema_header, with_schema_header
+from millstream.broker.schemas.values.framing import SIDES, Side, framed, schema_header, with_schema_header
 from millstream.broker.text.exact_json import json_problem, parse_json, read_number
 from millstream.broker.text.number_types import NumberType
 from millstream.broker.text.times import looks_like_seconds
 from millstream.protocol.records import Header
 
 if TYPE_CHECKING:
-    from millstream.broker.extensions.schemas.values.doubts import DoubtReport
-    from millstream.broker.extensions.schemas.values.encoding import Encoder
     from millstream.broker.operations.old_records import RetentionCheck
+    from millstream.broker.schemas.values.doubts import DoubtReport
+    from millstream.broker.schemas.values.encoding import Encoder
 
 INTEGER_MAX = 2**63 - 1
 FIELDS = {"key", "key_base64", "value", "value_base64", "headers", "partition", "timestamp", "offset"}

@@ -11,9 +11,9 @@ from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.extensions.record_files.line_checks import InvalidLine, Lines, raise_invalid
 
 if TYPE_CHECKING:
-    from millstream.broker.extensions.schemas.values.doubts import DoubtReport
-    from millstream.broker.extensions.schemas.values.encoding import Encoder
-    from millstream.broker.extensions.schemas.values.framing import Side
+    from millstream.broker.schemas.values.doubts import DoubtReport
+    from millstream.broker.schemas.values.encoding import Encoder
+    from millstream.broker.schemas.values.framing import Side
 
 # Raises InvalidLine. Lines that are skipped, such as blank ones, have no record.
 Parser = Callable[[Lines], NewRecords]
@@ -58,7 +58,7 @@ class Reporter:
 
     def of_schema(self, side: Side) -> DoubtReport:
         # Imported late: most topics have no schema.
-        from millstream.broker.extensions.schemas.values.doubts import DoubtReport
+        from millstream.broker.schemas.values.doubts import DoubtReport
 
         return DoubtReport(
             side,

@@ -13,7 +13,7 @@ from millstream.broker.text.printing import plain_text
 from millstream.protocol.records import Header, RecordColumns
 
 if TYPE_CHECKING:
-    from millstream.broker.extensions.schemas.values.framing import Side
+    from millstream.broker.schemas.values.framing import Side
 
 _TOKEN = re.compile(rb"%(.?)|\\(x[0-9a-fA-F]{1,2}|.)", re.DOTALL)
 _ESCAPES = {b"n": b"\n", b"t": b"\t", b"r": b"\r", b"0": b"\0", b"\\": b"\\"}

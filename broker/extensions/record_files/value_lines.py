@@ -13,8 +13,8 @@ from millstream.broker.extensions.record_files.parsing import Encoders, Reporter
 from millstream.broker.text.printing import unescaped
 
 if TYPE_CHECKING:
-    from millstream.broker.extensions.schemas.values.doubts import DoubtReport
-    from millstream.broker.extensions.schemas.values.encoding import Encoder
+    from millstream.broker.schemas.values.doubts import DoubtReport
+    from millstream.broker.schemas.values.encoding import Encoder
 
 _CSV_HEADING = ",".join(CSV_COLUMNS).encode()
 

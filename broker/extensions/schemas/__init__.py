@@ -8,5 +8,5 @@ transactions, it rebuilds its state from the records of the topic, and answers w
 Read the modules in the order in which a request passes them:
 
     http_port  →  registry  →  routes  →  registration, matching, settings, deletion  →  state
-                                              └─ parsing  →  avro/, json_schema/, protobuf/
+                                              └─ stored_schemas  →  the formats in broker/schemas/
 """

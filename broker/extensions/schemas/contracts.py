@@ -13,7 +13,7 @@ from typing import Any, Literal, TypedDict
 
 import msgspec
 
-from millstream.broker.extensions.schemas.errors import invalid_rules
+from millstream.broker.schemas.errors import invalid_rules
 
 # The property in a schema's metadata that can hold its version number.
 VERSION_PROPERTY = "confluent:version"

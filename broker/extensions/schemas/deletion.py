@@ -9,7 +9,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from millstream.broker.extensions.schemas import records
-from millstream.broker.extensions.schemas.errors import (
+from millstream.broker.extensions.schemas.records import RegistryRecord, StoredSchema
+from millstream.broker.extensions.schemas.registration import LATEST, Outcome, referring
+from millstream.broker.extensions.schemas.state import RegistryState
+from millstream.broker.schemas.errors import (
     context_not_empty,
     not_permitted,
     reference_exists,
@@ -20,10 +23,7 @@ from millstream.broker.extensions.schemas.errors import (
     version_not_soft_deleted,
     version_soft_deleted,
 )
-from millstream.broker.extensions.schemas.records import RegistryRecord, StoredSchema
-from millstream.broker.extensions.schemas.registration import LATEST, Outcome, referring
-from millstream.broker.extensions.schemas.state import RegistryState
-from millstream.broker.extensions.schemas.subjects import context_of, prefix_of
+from millstream.broker.schemas.subjects import context_of, prefix_of
 
 
 def check_writable(state: RegistryState, subject: str) -> None:

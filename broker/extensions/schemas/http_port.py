@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any
 from millstream import __version__
 from millstream.broker.config import clients_need_login
 from millstream.broker.extensions.http_logins import HttpLogins
-from millstream.broker.extensions.schemas.errors import RegistryError
 from millstream.broker.extensions.schemas.registry import (
     FORWARD_VERSION,
     RegistryResponse,
@@ -37,6 +36,7 @@ from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse,
 from millstream.broker.network.http_server import HttpServer, cannot_listen
 from millstream.broker.network.request import RequestContext
 from millstream.broker.platform.memory import MemoryShares
+from millstream.broker.schemas.errors import RegistryError
 from millstream.broker.security import CLUSTER_ACTION, READ_TOPIC, WRITE_TOPIC, Permission
 from millstream.broker.text.hosts import host_and_port, is_loopback
 from millstream.protocol.api_keys import PrivateApiKey

@@ -10,12 +10,13 @@ from contextlib import suppress
 from dataclasses import replace
 
 from millstream.broker.extensions.schemas.contracts import merge_metadata, merge_rules, version_property, with_version
-from millstream.broker.extensions.schemas.errors import RegistryError
-from millstream.broker.extensions.schemas.json_text import NAMES_SEARCHED_MAX
-from millstream.broker.extensions.schemas.parsing import ParsedSchema, likeness, may_be_same, parse, supported_types
 from millstream.broker.extensions.schemas.records import StoredSchema, with_text
 from millstream.broker.extensions.schemas.state import RegistryState
-from millstream.broker.extensions.schemas.subjects import context_of
+from millstream.broker.extensions.schemas.stored_schemas import likeness, may_be_same, parse
+from millstream.broker.schemas.errors import RegistryError
+from millstream.broker.schemas.json_text import NAMES_SEARCHED_MAX
+from millstream.broker.schemas.parsing import ParsedSchema, supported_types
+from millstream.broker.schemas.subjects import context_of
 
 
 def find_version(

@@ -22,9 +22,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
-from millstream.broker.extensions.schemas.json_text import write_json
+from millstream.broker.schemas.json_text import write_json
+from millstream.broker.schemas.parsing import AVRO
 
-AVRO = "AVRO"
 _TENANT = "default"
 
 

@@ -20,7 +20,16 @@ from millstream.broker.extensions.schemas.contracts import (
     version_property,
     with_version,
 )
-from millstream.broker.extensions.schemas.errors import (
+from millstream.broker.extensions.schemas.matching import (
+    can_share_id,
+    find_in_context,
+    find_version,
+    with_sorted_references,
+)
+from millstream.broker.extensions.schemas.records import RegistryRecord, StoredSchema, with_text
+from millstream.broker.extensions.schemas.state import RegistryState
+from millstream.broker.extensions.schemas.stored_schemas import imported_text, parse
+from millstream.broker.schemas.errors import (
     RegistryError,
     incompatible_schema,
     invalid_schema,
@@ -29,17 +38,9 @@ from millstream.broker.extensions.schemas.errors import (
     schema_not_found,
     subject_not_found,
 )
-from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
-from millstream.broker.extensions.schemas.matching import (
-    can_share_id,
-    find_in_context,
-    find_version,
-    with_sorted_references,
-)
-from millstream.broker.extensions.schemas.parsing import ParsedSchema, check, imported_text, parse, problems
-from millstream.broker.extensions.schemas.records import AVRO, RegistryRecord, StoredSchema, with_text
-from millstream.broker.extensions.schemas.state import RegistryState
-from millstream.broker.extensions.schemas.subjects import DEFAULT_CONTEXT, context_of, is_valid, prefix_of, qualified
+from millstream.broker.schemas.json_schema.engine import JsonEngine
+from millstream.broker.schemas.parsing import AVRO, ParsedSchema, check, problems
+from millstream.broker.schemas.subjects import DEFAULT_CONTEXT, context_of, is_valid, prefix_of, qualified
 
 # Placeholders: the id of an unregistered schema, a version that the client did not choose, and the latest version.
 NO_ID, NO_VERSION, LATEST = -1, 0, -1

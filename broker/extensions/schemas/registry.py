@@ -30,19 +30,19 @@ from millstream.broker.coordination import CoordinatorPartition, CoordinatorRunt
 from millstream.broker.event_loop.background import in_worker, short_pauses
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.extensions.schemas import routes
-from millstream.broker.extensions.schemas.errors import RegistryError
-from millstream.broker.extensions.schemas.expansion import limits
-from millstream.broker.extensions.schemas.model_cache import CACHE_BYTES_MAX
-from millstream.broker.extensions.schemas.parsing import parsed_schemas
 from millstream.broker.extensions.schemas.records import RegistryRecord
 from millstream.broker.extensions.schemas.routes import PlainText, RegistryRequest
 from millstream.broker.extensions.schemas.state import RegistryState
+from millstream.broker.extensions.schemas.stored_schemas import parsed_schemas
 from millstream.broker.metadata import NO_LEADER, SCHEMAS, MetadataPublisher
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.network.http import HttpError
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
 from millstream.broker.platform.memory import UNLIMITED, MemoryShares
+from millstream.broker.schemas.errors import RegistryError
+from millstream.broker.schemas.expansion import limits
+from millstream.broker.schemas.model_cache import CACHE_BYTES_MAX
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import SchemaRegistryRequest, SchemaRegistryResponse
 

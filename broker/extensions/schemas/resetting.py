@@ -15,7 +15,7 @@ from dataclasses import replace
 from millstream.broker.extensions.schemas import records
 from millstream.broker.extensions.schemas.records import Reference, RegistryRecord, StoredSchema
 from millstream.broker.extensions.schemas.state import RegistryState
-from millstream.broker.extensions.schemas.subjects import context_of, prefix_of, qualified, split
+from millstream.broker.schemas.subjects import context_of, prefix_of, qualified, split
 
 RETIRED = "_before-reset"
 

@@ -41,7 +41,11 @@ from urllib.parse import parse_qs, unquote
 import msgspec
 
 from millstream.broker.extensions.schemas import deletion, registration, settings
-from millstream.broker.extensions.schemas.errors import (
+from millstream.broker.extensions.schemas.records import StoredSchema
+from millstream.broker.extensions.schemas.registration import INT_MAX, LATEST, Outcome, requested_schema
+from millstream.broker.extensions.schemas.state import RegistryState
+from millstream.broker.extensions.schemas.stored_schemas import with_format
+from millstream.broker.schemas.errors import (
     INVALID_SCHEMA,
     RegistryError,
     invalid_version,
@@ -49,11 +53,8 @@ from millstream.broker.extensions.schemas.errors import (
     subject_not_found,
     version_not_found,
 )
-from millstream.broker.extensions.schemas.parsing import supported_types, with_format
-from millstream.broker.extensions.schemas.records import StoredSchema
-from millstream.broker.extensions.schemas.registration import INT_MAX, LATEST, Outcome, requested_schema
-from millstream.broker.extensions.schemas.state import RegistryState
-from millstream.broker.extensions.schemas.subjects import (
+from millstream.broker.schemas.parsing import supported_types
+from millstream.broker.schemas.subjects import (
     DEFAULT_CONTEXT,
     EVERY_CONTEXT,
     context_in_path,

@@ -15,7 +15,9 @@ import msgspec
 from millstream.broker.extensions.schemas import records
 from millstream.broker.extensions.schemas.contracts import read_metadata, read_rules
 from millstream.broker.extensions.schemas.deletion import check_writable, removals
-from millstream.broker.extensions.schemas.errors import (
+from millstream.broker.extensions.schemas.registration import Outcome
+from millstream.broker.extensions.schemas.state import DEFAULT_CONFIG, DEFAULT_MODE, RegistryState
+from millstream.broker.schemas.errors import (
     RegistryError,
     invalid_compatibility,
     invalid_mode,
@@ -26,9 +28,7 @@ from millstream.broker.extensions.schemas.errors import (
     reference_exists,
     subject_not_found,
 )
-from millstream.broker.extensions.schemas.registration import Outcome
-from millstream.broker.extensions.schemas.state import DEFAULT_CONFIG, DEFAULT_MODE, RegistryState
-from millstream.broker.extensions.schemas.subjects import (
+from millstream.broker.schemas.subjects import (
     GLOBAL_CONTEXT,
     context_of,
     is_valid,

@@ -10,14 +10,14 @@ from typing import Any
 from millstream.broker.coordination import Decision, TimerKey, TransactionalProducer
 from millstream.broker.extensions.schemas import records
 from millstream.broker.extensions.schemas.records import RegistryRecord, StoredSchema
-from millstream.broker.extensions.schemas.subjects import (
+from millstream.broker.extensions.schemas.word_index import WordIndex
+from millstream.broker.schemas.subjects import (
     DEFAULT_CONTEXT,
     GLOBAL_CONTEXT,
     context_of,
     prefix_of,
     qualified,
 )
-from millstream.broker.extensions.schemas.word_index import WordIndex
 from millstream.protocol.records import ControlType
 
 logger = logging.getLogger(__name__)

@@ -20,12 +20,12 @@ from millstream.broker.extensions.record_files.line_checks import InvalidLine, L
 from millstream.broker.extensions.record_files.lines import LineLimit, read_lines
 from millstream.broker.extensions.record_files.parsing import Encoders, Reporter, parsed, require_partitions
 from millstream.broker.extensions.record_files.value_lines import ValueRules
-from millstream.broker.extensions.schemas.values.framing import SIDES
 from millstream.broker.extensions.setup.description import AS_WRITTEN, Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.subjects import NO_ID
 from millstream.broker.operations.imports import Placement, Wish
 from millstream.broker.operations.old_records import RetentionCheck, TooOld
 from millstream.broker.operations.partitioners import Partitioner
+from millstream.broker.schemas.values.framing import SIDES
 from millstream.protocol.records import Record, build_batch
 
 # The limits of a records file. A run that writes the records has all of them in memory, so that they fit their digest

@@ -13,16 +13,16 @@ from millstream.broker.client.registry import RegistryClient, RegistryRefused
 from millstream.broker.client.schema_checks import find_conflict
 from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.extensions.record_files.parsing import Encoders
-from millstream.broker.extensions.schemas.errors import RegistryError
-from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
-from millstream.broker.extensions.schemas.parsing import check_text, supported_types
-from millstream.broker.extensions.schemas.refusals import explained
-from millstream.broker.extensions.schemas.subjects import context_of
-from millstream.broker.extensions.schemas.values.encoding import Encoder
-from millstream.broker.extensions.schemas.values.registry_lookups import asking, result_of
-from millstream.broker.extensions.schemas.values.schemas import ValueSchema, find_references
 from millstream.broker.extensions.setup.description import RecordsFile, SetupError, Subject, suggestion
 from millstream.broker.extensions.setup.plan import Change, Plan
+from millstream.broker.schemas.errors import RegistryError
+from millstream.broker.schemas.json_schema.engine import JsonEngine
+from millstream.broker.schemas.parsing import check_text, supported_types
+from millstream.broker.schemas.refusals import explained
+from millstream.broker.schemas.subjects import context_of
+from millstream.broker.schemas.values.encoding import Encoder
+from millstream.broker.schemas.values.registry_lookups import asking, result_of
+from millstream.broker.schemas.values.schemas import ValueSchema, find_references
 
 # The placeholder id with which records are encoded for checking while their schema is not registered yet.
 NO_ID = 0

@@ -15,12 +15,12 @@ from uuid import UUID
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryClient
-from millstream.broker.extensions.schemas.avro.encoding import Typed
-from millstream.broker.extensions.schemas.values.decoding import SchemaCache, decode
-from millstream.broker.extensions.schemas.values.doubts import DoubtReport
-from millstream.broker.extensions.schemas.values.encoding import Encoder
-from millstream.broker.extensions.schemas.values.framing import Side, data_of, framed
-from millstream.broker.extensions.schemas.values.registry_lookups import asking, result_of
+from millstream.broker.schemas.avro.encoding import Typed
+from millstream.broker.schemas.values.decoding import SchemaCache, decode
+from millstream.broker.schemas.values.doubts import DoubtReport
+from millstream.broker.schemas.values.encoding import Encoder
+from millstream.broker.schemas.values.framing import Side, data_of, framed
+from millstream.broker.schemas.values.registry_lookups import asking, result_of
 from millstream.broker.text.exact_json import ExactNumber
 from millstream.broker.tools.cli.options import did_you_mean
 from millstream.broker.tools.cli.records.schema_values import value_encoder

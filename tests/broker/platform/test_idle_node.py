@@ -18,6 +18,7 @@ OF_MILLSTREAM = {
     "extensions.setup",
     "extensions.telemetry",
     "extensions.tiering",
+    "schemas",
     "share_coordinator",
     "share_partitions",
     "tools.bench",

@@ -2,9 +2,9 @@
 
 import json
 
-from millstream.broker.extensions.schemas.values.decoding import Decoder
-from millstream.broker.extensions.schemas.values.encoding import Encoder
-from millstream.broker.extensions.schemas.values.schemas import ValueSchema
+from millstream.broker.schemas.values.decoding import Decoder
+from millstream.broker.schemas.values.encoding import Encoder
+from millstream.broker.schemas.values.schemas import ValueSchema
 
 
 def logical(kind, name, /, **more):

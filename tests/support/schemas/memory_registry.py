@@ -11,9 +11,9 @@ import yaml
 
 from millstream.broker.coordination import NO_TRANSACTION
 from millstream.broker.extensions.schemas import records
-from millstream.broker.extensions.schemas.errors import RegistryError
 from millstream.broker.extensions.schemas.routes import RegistryRequest, answer
 from millstream.broker.extensions.schemas.state import RegistryState
+from millstream.broker.schemas.errors import RegistryError
 
 
 def read_table(name: str) -> Any:

@@ -14,9 +14,9 @@ from millstream.broker.extensions.console.gateway.totals import Totals
 from millstream.broker.extensions.console.gateway.traffic import TrafficHistory
 from millstream.broker.extensions.console.gateway.visitor import REGISTRY_TIMEOUT_S, Visitor
 from millstream.broker.extensions.http_logins import HttpLogins
-from millstream.broker.extensions.schemas.model_cache import CACHE_BYTES_MAX
-from millstream.broker.extensions.schemas.values.decoding import SchemaCache
 from millstream.broker.network.http import HttpError, HttpRequest
+from millstream.broker.schemas.model_cache import CACHE_BYTES_MAX
+from millstream.broker.schemas.values.decoding import SchemaCache
 
 
 class Gateway:

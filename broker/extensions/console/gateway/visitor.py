@@ -20,9 +20,6 @@ from millstream.broker.extensions.console.gateway.blocking_client import Blockin
 from millstream.broker.extensions.console.gateway.permissions import Permissions, permissions_for
 from millstream.broker.extensions.console.gateway.quotas import OVERDRAFT_BYTES_MAX, Allowance, Throttles, Usage
 from millstream.broker.extensions.console.gateway.view import ClusterView
-from millstream.broker.extensions.schemas.values.decoding import RefusedSchemas, SchemaCache, Schemas
-from millstream.broker.extensions.schemas.values.framing import SchemaUse
-from millstream.broker.extensions.schemas.values.schemas import AskRegistry
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.calls import call
 from millstream.broker.handler_support.cluster_health import everything_wrong, findings_of_cluster
@@ -32,6 +29,9 @@ from millstream.broker.metadata import SCHEMAS
 from millstream.broker.network import PeerConnection, PeerVersions
 from millstream.broker.network.http import HttpError
 from millstream.broker.network.request import RequestContext, Session
+from millstream.broker.schemas.values.decoding import RefusedSchemas, SchemaCache, Schemas
+from millstream.broker.schemas.values.framing import SchemaUse
+from millstream.broker.schemas.values.schemas import AskRegistry
 from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER, READ_TOPIC, Permission
 from millstream.protocol import Request, Response
 from millstream.protocol.api_keys import ApiKey

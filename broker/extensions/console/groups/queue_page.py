@@ -40,13 +40,13 @@ from millstream.broker.extensions.console.rendering.layout import (
     problems,
 )
 from millstream.broker.extensions.console.rendering.times import time_element
-from millstream.broker.extensions.schemas.values.framing import schema_names
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.metadata import name_some
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.queues import plan_pause
 from millstream.broker.operations.redrives import Choice, Redrive, plan_redrive, redrive
+from millstream.broker.schemas.values.framing import schema_names
 from millstream.broker.security import DESCRIBE_GROUP, READ_TOPIC
 from millstream.broker.text.printing import count_text
 from millstream.protocol.errors import KafkaError

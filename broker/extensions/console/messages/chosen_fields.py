@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
-from millstream.broker.extensions.schemas.values.field_paths import parse_path, values_at
-from millstream.broker.extensions.schemas.values.framing import framed
+from millstream.broker.schemas.values.decoding import Schemas, decode
+from millstream.broker.schemas.values.field_paths import parse_path, values_at
+from millstream.broker.schemas.values.framing import framed
 from millstream.broker.text.exact_json import read_exactly, write_exactly
 from millstream.protocol.records import Record
 

@@ -21,11 +21,11 @@ from enum import StrEnum
 
 from millstream.broker.extensions.console.messages.contents import DECODING, Format, read_content
 from millstream.broker.extensions.console.messages.json_escapes import readings
-from millstream.broker.extensions.schemas.values.comparisons import parse_comparisons, with_fields
-from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
-from millstream.broker.extensions.schemas.values.exact_key import ExactKey
-from millstream.broker.extensions.schemas.values.expressions import Expression
-from millstream.broker.extensions.schemas.values.framing import SIDES, Side, framed
+from millstream.broker.schemas.values.comparisons import parse_comparisons, with_fields
+from millstream.broker.schemas.values.decoding import Schemas, decode
+from millstream.broker.schemas.values.exact_key import ExactKey
+from millstream.broker.schemas.values.expressions import Expression
+from millstream.broker.schemas.values.framing import SIDES, Side, framed
 from millstream.broker.text.number_types import NumberType
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import Record

@@ -8,8 +8,8 @@ from enum import StrEnum
 
 import msgspec
 
-from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
-from millstream.broker.extensions.schemas.values.framing import Side, data_of, framed
+from millstream.broker.schemas.values.decoding import Schemas, decode
+from millstream.broker.schemas.values.framing import Side, data_of, framed
 from millstream.broker.text.number_types import NumberType
 from millstream.protocol.records import Record
 

@@ -38,10 +38,10 @@ from millstream.broker.extensions.record_files.csv_rows import CSV_COLUMNS
 from millstream.broker.extensions.record_files.json_export import json_lines
 from millstream.broker.extensions.record_files.spreadsheets import harmless
 from millstream.broker.extensions.record_files.templates import Block, Decoded
-from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
-from millstream.broker.extensions.schemas.values.framing import Side, framed, schema_names
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
+from millstream.broker.schemas.values.decoding import Schemas, decode
+from millstream.broker.schemas.values.framing import Side, framed, schema_names
 from millstream.broker.security import READ_TOPIC
 from millstream.broker.text.printing import plain_text
 from millstream.protocol.errors import KafkaError

@@ -10,9 +10,9 @@ from millstream.broker.client.consumer import AbortedRecords
 from millstream.broker.client.producer import size_of
 from millstream.broker.event_loop.background import in_interruptible_worker
 from millstream.broker.extensions.console.messages.condition import Condition, Selector
-from millstream.broker.extensions.schemas.values.decoding import SchemaCache, Schemas, UnansweredSchemas
-from millstream.broker.extensions.schemas.values.framing import SchemaUse, schema_names
 from millstream.broker.operations.time_range import TimeRange
+from millstream.broker.schemas.values.decoding import SchemaCache, Schemas, UnansweredSchemas
+from millstream.broker.schemas.values.framing import SchemaUse, schema_names
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.fetch import AbortedTransaction
 from millstream.protocol.records import (

@@ -29,13 +29,13 @@ from millstream.broker.extensions.record_files.line_checks import InvalidLine, L
 from millstream.broker.extensions.record_files.lines import lines_of
 from millstream.broker.extensions.record_files.parsing import Encoders, Parser, Reporter, parsed, require_partitions
 from millstream.broker.extensions.record_files.value_lines import ValueRules
-from millstream.broker.extensions.schemas.values.decoding import Schemas, decode
-from millstream.broker.extensions.schemas.values.framing import SIDES, Framed, SchemaUse, framed
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.imports import Import, Origin, Wish
 from millstream.broker.operations.old_records import TooOld
 from millstream.broker.operations.partitioners import Partitioner, UnknownPartition
+from millstream.broker.schemas.values.decoding import Schemas, decode
+from millstream.broker.schemas.values.framing import SIDES, Framed, SchemaUse, framed
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
 from millstream.broker.text.exact_json import read_exactly
 from millstream.broker.text.printing import count_text, marked_encoding

@@ -32,13 +32,13 @@ from millstream.broker.extensions.console.messages.found_records import (
 )
 from millstream.broker.extensions.console.messages.positions import Bookmark, Positions, positions_text
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
-from millstream.broker.extensions.schemas.values.decoding import Reasons, SchemaCache, Schemas
-from millstream.broker.extensions.schemas.values.exact_key import ExactKey
-from millstream.broker.extensions.schemas.values.framing import schema_names
 from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.metadata import TopicImage
 from millstream.broker.operations.time_range import TimeRange
 from millstream.broker.partition import IsolationLevel
+from millstream.broker.schemas.values.decoding import Reasons, SchemaCache, Schemas
+from millstream.broker.schemas.values.exact_key import ExactKey
+from millstream.broker.schemas.values.framing import schema_names
 from millstream.broker.text.number_types import NumberType
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import Record

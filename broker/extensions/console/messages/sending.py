@@ -48,11 +48,13 @@ from millstream.broker.extensions.console.rendering.layout import (
 )
 from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.extensions.record_files.parsing import Encoders
-from millstream.broker.extensions.schemas.json_schema.engine import JsonEngine
-from millstream.broker.extensions.schemas.values.decoding import Decoder, Schemas
-from millstream.broker.extensions.schemas.values.doubts import DoubtReport
-from millstream.broker.extensions.schemas.values.encoding import Encoder
-from millstream.broker.extensions.schemas.values.framing import (
+from millstream.broker.metadata import SCHEMAS, TopicImage
+from millstream.broker.network.http import HttpError
+from millstream.broker.schemas.json_schema.engine import JsonEngine
+from millstream.broker.schemas.values.decoding import Decoder, Schemas
+from millstream.broker.schemas.values.doubts import DoubtReport
+from millstream.broker.schemas.values.encoding import Encoder
+from millstream.broker.schemas.values.framing import (
     HEADERS,
     SIDES,
     Framed,
@@ -64,9 +66,7 @@ from millstream.broker.extensions.schemas.values.framing import (
     schema_names,
     with_schema_header,
 )
-from millstream.broker.extensions.schemas.values.schemas import AskRegistry, ValueSchema, find_schema, find_version
-from millstream.broker.metadata import SCHEMAS, TopicImage
-from millstream.broker.network.http import HttpError
+from millstream.broker.schemas.values.schemas import AskRegistry, ValueSchema, find_schema, find_version
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
 from millstream.broker.text.exact_json import read_exactly
 from millstream.protocol.records import Header, Record

@@ -24,11 +24,11 @@ from millstream.broker.extensions.console.messages.positions import Bookmark
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.rendering.html import join
 from millstream.broker.extensions.console.rendering.layout import as_sentence
-from millstream.broker.extensions.schemas.values.decoding import SchemaCache, Schemas
-from millstream.broker.extensions.schemas.values.framing import schema_names
 from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
+from millstream.broker.schemas.values.decoding import SchemaCache, Schemas
+from millstream.broker.schemas.values.framing import schema_names
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 

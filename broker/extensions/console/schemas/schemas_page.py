@@ -18,8 +18,8 @@ from millstream.broker.extensions.console.rendering.layout import (
     table,
 )
 from millstream.broker.extensions.console.schemas.subject_page import registration, subject_link
-from millstream.broker.extensions.schemas.values.schemas import AskRegistry
 from millstream.broker.network.http import HttpError
+from millstream.broker.schemas.values.schemas import AskRegistry
 
 SUBJECTS_MAX = 200
 # How much of each schema the page shows.

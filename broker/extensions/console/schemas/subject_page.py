@@ -28,10 +28,10 @@ from millstream.broker.extensions.console.rendering.layout import (
     spaced,
     text_field,
 )
-from millstream.broker.extensions.schemas.refusals import TYPES, load_explanation
-from millstream.broker.extensions.schemas.values.schemas import AskRegistry
 from millstream.broker.metadata import name_some
 from millstream.broker.network.http import HttpError
+from millstream.broker.schemas.refusals import TYPES, load_explanation
+from millstream.broker.schemas.values.schemas import AskRegistry
 from millstream.broker.security import WRITE_TOPIC
 from millstream.broker.text.printing import count_text
 

@@ -17,7 +17,7 @@ from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.client.registry import LEVELS, RegistryClient, RegistryRefused
 from millstream.broker.client.schema_checks import Conflict, find_conflict, level_of
 from millstream.broker.client.schema_files import SCHEMA_TYPES, SchemaRequest, schema_request
-from millstream.broker.extensions.schemas.subjects import GLOBAL_CONTEXT, split
+from millstream.broker.schemas.subjects import GLOBAL_CONTEXT, split
 from millstream.broker.text.files import read_text_file
 from millstream.broker.tools.cli.options import (
     DEFAULT_BOOTSTRAP,
@@ -325,7 +325,7 @@ def _is_slip(typed: str, name: str) -> bool:
 
 def _sentences(registry: RegistryClient, subject: str, request: SchemaRequest, conflict: Conflict) -> list[str]:
     # Imported late: it loads the parsers of schemas.
-    from millstream.broker.extensions.schemas.refusals import explained
+    from millstream.broker.schemas.refusals import explained
 
     return [f"{each[:1].upper()}{each[1:].rstrip('.')}." for each in explained(registry, subject, request, conflict)]
 

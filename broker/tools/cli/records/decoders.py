@@ -9,7 +9,7 @@ from functools import cache
 
 from millstream.broker.client.client import Client
 from millstream.broker.extensions.record_files.templates import Block, Decode, Decoded, no_schema
-from millstream.broker.extensions.schemas.values.framing import Side, framed
+from millstream.broker.schemas.values.framing import Side, framed
 from millstream.broker.text.number_types import NumberType
 from millstream.broker.tools.cli.output import say
 from millstream.broker.tools.cli.records.console_properties import Properties

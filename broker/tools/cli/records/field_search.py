@@ -7,9 +7,9 @@ from functools import cache
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.extensions.schemas.values.comparisons import parse_comparisons, with_fields
-from millstream.broker.extensions.schemas.values.decoding import Decoder
-from millstream.broker.extensions.schemas.values.framing import SchemaUse, schema_names
+from millstream.broker.schemas.values.comparisons import parse_comparisons, with_fields
+from millstream.broker.schemas.values.decoding import Decoder
+from millstream.broker.schemas.values.framing import SchemaUse, schema_names
 from millstream.broker.tools.cli.output import say
 from millstream.broker.tools.cli.records.registry_client import registry_of
 from millstream.broker.tools.cli.records.schema_values import ValueDecoder

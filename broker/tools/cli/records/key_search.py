@@ -11,10 +11,10 @@ from functools import lru_cache, partial
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.extensions.schemas.values.exact_key import ExactKey
-from millstream.broker.extensions.schemas.values.framing import SchemaUse
-from millstream.broker.extensions.schemas.values.registry_lookups import asking, result_of
-from millstream.broker.extensions.schemas.values.schemas import ValueSchema, find_used
+from millstream.broker.schemas.values.exact_key import ExactKey
+from millstream.broker.schemas.values.framing import SchemaUse
+from millstream.broker.schemas.values.registry_lookups import asking, result_of
+from millstream.broker.schemas.values.schemas import ValueSchema, find_used
 from millstream.broker.text.number_types import NumberType
 from millstream.broker.tools.cli.output import say
 from millstream.broker.tools.cli.records.registry_client import registry_of

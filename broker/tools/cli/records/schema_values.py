@@ -7,17 +7,17 @@ from contextlib import suppress
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryClient
 from millstream.broker.extensions.record_files.templates import Block, Decoded
-from millstream.broker.extensions.schemas.values.decoding import (
+from millstream.broker.schemas.values.decoding import (
     DECODED_WITH,
     Decoder,
     Reasons,
     Schemas,
     decode,
 )
-from millstream.broker.extensions.schemas.values.encoding import Encoder
-from millstream.broker.extensions.schemas.values.framing import Framed, SchemaUse, Side, framed
-from millstream.broker.extensions.schemas.values.registry_lookups import asking, result_of
-from millstream.broker.extensions.schemas.values.schemas import find_schema, find_used, find_version, require_packages
+from millstream.broker.schemas.values.encoding import Encoder
+from millstream.broker.schemas.values.framing import Framed, SchemaUse, Side, framed
+from millstream.broker.schemas.values.registry_lookups import asking, result_of
+from millstream.broker.schemas.values.schemas import find_schema, find_used, find_version, require_packages
 from millstream.broker.text.exact_json import rewrite_exactly
 from millstream.broker.tools.cli.output import say, visible_json
 

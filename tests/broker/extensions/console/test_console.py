@@ -26,9 +26,9 @@ from millstream.broker.extensions.console.messages.messages import (
     MessageQuery,
     read_messages,
 )
-from millstream.broker.extensions.schemas.values.decoding import SchemaCache
 from millstream.broker.metadata import PartitionImage, TopicImage
 from millstream.broker.network import PeerConnection, PeerConnector
+from millstream.broker.schemas.values.decoding import SchemaCache
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from millstream.protocol.messages.streams_groups import StreamsGroupHeartbeatRequest

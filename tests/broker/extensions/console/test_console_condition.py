@@ -9,9 +9,9 @@ import time
 import pytest
 
 from millstream.broker.extensions.console.messages.condition import Condition, Place
-from millstream.broker.extensions.schemas.values.decoding import Decoder
-from millstream.broker.extensions.schemas.values.framing import SchemaUse
-from millstream.broker.extensions.schemas.values.schemas import ValueSchema
+from millstream.broker.schemas.values.decoding import Decoder
+from millstream.broker.schemas.values.framing import SchemaUse
+from millstream.broker.schemas.values.schemas import ValueSchema
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import Record
 

@@ -14,8 +14,8 @@ from support.processes.console_client import ConsoleClient, console_url
 
 import millstream
 from millstream.broker.extensions.console.schemas.subject_page import common_lines, equal_parts
-from millstream.broker.extensions.schemas.values.decoding import SchemaCache
-from millstream.broker.extensions.schemas.values.framing import SchemaUse
+from millstream.broker.schemas.values.decoding import SchemaCache
+from millstream.broker.schemas.values.framing import SchemaUse
 
 FIELDS = [{"name": "id", "type": "long"}, {"name": "name", "type": "string"}]
 USER = json.dumps({"type": "record", "name": "User", "fields": FIELDS})

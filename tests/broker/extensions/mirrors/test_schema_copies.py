@@ -22,11 +22,11 @@ from millstream.broker.extensions.mirrors.sync.schema_copies import (
     topic_subjects,
     why_not_copyable,
 )
-from millstream.broker.extensions.schemas.errors import RegistryError
 from millstream.broker.extensions.schemas.records import new_schema, schema_record, settings_record
 from millstream.broker.extensions.schemas.registry import error_response
 from millstream.broker.extensions.schemas.routes import RegistryRequest, answer
 from millstream.broker.extensions.schemas.state import RegistryState
+from millstream.broker.schemas.errors import RegistryError
 
 REFERENCE = {"name": "Customer", "subject": "customer", "version": 1}
 ORDER = '{"type": "record", "name": "Order", "fields": [{"name": "customer", "type": "Customer"}]}'

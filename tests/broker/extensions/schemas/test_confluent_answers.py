@@ -10,7 +10,7 @@ from uuid import UUID
 import pytest
 from support.schemas.memory_registry import Registry, read_table
 
-from millstream.broker.extensions.schemas.errors import RegistryError
+from millstream.broker.schemas.errors import RegistryError
 
 TABLE = read_table("confluent_answers")
 SCHEMAS = {row["name"]: row for row in TABLE["schemas"]}

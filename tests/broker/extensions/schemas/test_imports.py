@@ -8,6 +8,7 @@ import sys
 import pytest
 
 PACKAGES = (
+    "millstream.broker.schemas",
     "millstream.broker.extensions.schemas",
     "millstream.broker.extensions.mirrors",
     "millstream.broker.controller.mirrors",
@@ -24,7 +25,10 @@ PACKAGES = (
     ("module", "loaded"),
     [
         ("millstream.broker.node.process", set()),
-        ("millstream.broker.extensions.schemas.http_port", {"millstream.broker.extensions.schemas"}),
+        (
+            "millstream.broker.extensions.schemas.http_port",
+            {"millstream.broker.schemas", "millstream.broker.extensions.schemas"},
+        ),
     ],
 )
 def test_packages_are_imported_when_they_are_needed(module: str, loaded: set[str]) -> None:

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from support.schemas.memory_registry import Registry
 
 from millstream.broker.extensions.schemas import records
-from millstream.broker.extensions.schemas.errors import RegistryError
-from millstream.broker.extensions.schemas.parsing import parsed_schemas
 from millstream.broker.extensions.schemas.routes import RegistryRequest, answer
+from millstream.broker.extensions.schemas.stored_schemas import parsed_schemas
+from millstream.broker.schemas.errors import RegistryError
 
 
 def record(*names: str) -> dict[str, Any]:

@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from support.schemas.memory_registry import Registry
 
-from millstream.broker.extensions.schemas.errors import RegistryError
+from millstream.broker.schemas.errors import RegistryError
 from millstream.broker.tools.cli.app import run
 
 # The body with which each registry answers an unknown path.

@@ -25,8 +25,8 @@ from support.processes.ports import free_ports
 from support.schemas.random_avro import random_schema
 
 from millstream.broker.client.registry import RegistryClient
-from millstream.broker.extensions.schemas.avro.encoding import encode_avro
-from millstream.broker.extensions.schemas.avro.schema import parse_avro
+from millstream.broker.schemas.avro.encoding import encode_avro
+from millstream.broker.schemas.avro.schema import parse_avro
 from millstream.broker.tools.cli.app import run
 
 ORDER = {
