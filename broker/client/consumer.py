@@ -67,7 +67,7 @@ class Progress:
     With `read_committed`, records of open and aborted transactions are not read. A fetch returns up to
     `partition_bytes` from each partition, but at least one batch. A batch is skipped without decoding if `is_wanted`
     returns False for its header. A block has at most `block_records_max` records. `replica` is the node to read
-    from, instead of the leaders.
+    from, instead of the leaders. Without `with_headers`, records seem to have none, which is faster.
 
     Reading ends when it has waited for longer than `idle_s_max` for a batch. While a quota holds the answers back, that
     time does not count. Reading fails instead if this lasts for longer than `throttled_s_max`.
@@ -85,6 +85,7 @@ class Progress:
     throttled_s: float = 0.0
     throttled_s_max: float = THROTTLED_S_MAX
     block_records_max: int = sys.maxsize
+    with_headers: bool = True
 
     @property
     def has_timed_out(self) -> bool:
@@ -235,7 +236,7 @@ def _check(progress: Progress, partition: TopicPartition, data: PartitionData) -
 def _records(progress: Progress, partition: TopicPartition, data: PartitionData) -> Batches:
     """The records of one response, from the current position. The last batch may be incomplete; it is fetched again."""
     aborted = AbortedRecords(data.aborted_transactions or ())
-    for records, next_offset in _blocks(data.records or b"", aborted, progress.is_wanted):
+    for records, next_offset in _blocks(data.records or b"", aborted, progress):
         # An end can be inside a batch, and a group must not commit the records after it.
         start, end = progress.positions[partition], min(progress.ends.get(partition, next_offset), next_offset)
         first, stop = bisect_left(records.offsets, start), bisect_left(records.offsets, end)
@@ -246,9 +247,7 @@ def _records(progress: Progress, partition: TopicPartition, data: PartitionData)
         progress.positions[partition] = max(start, end)
 
 
-def _blocks(
-    data: Buffer, aborted: AbortedRecords, is_wanted: Callable[[BatchHeader], bool] | None
-) -> Iterator[tuple[RecordColumns, int]]:
+def _blocks(data: Buffer, aborted: AbortedRecords, progress: Progress) -> Iterator[tuple[RecordColumns, int]]:
     """Yields the records of consecutive batches, and the offset after the last batch that was read completely.
 
     It leaves out transaction markers, aborted batches, and batches that `is_wanted` rejects."""
@@ -264,9 +263,9 @@ def _blocks(
                 header = read_batch_header(data, position)
                 verify_crc(data, position, header)
                 is_hidden = aborted.contain(data, position, header) or header.is_control
-                if not is_hidden and (is_wanted is None or is_wanted(header)):
+                if not is_hidden and (progress.is_wanted is None or progress.is_wanted(header)):
                     block = read_record_block(data, position, header, DECOMPRESSED_BYTES_MAX)
-                    read_columns(block, header, records)
+                    read_columns(block, header, records, progress.with_headers)
                     size += len(block)
                 next_offset = header.next_offset
             if size >= BLOCK_BYTES:

@@ -30,13 +30,16 @@ cdef class _Cursor:
     @cython.locals(_=int64_t, name=bytes)
     cdef list read_headers(self, int64_t count)
 
+    @cython.locals(_=int64_t)
+    cdef skip_headers(self, int64_t count)
+
     @cython.locals(zigzag=uint64_t, byte=uint64_t, shift=int, half=int64_t)
     cdef int64_t read_number(self, int bits) except? -2
 
 cdef list _read_all(_Cursor cursor)
 
 @cython.locals(cursor=_Cursor, offsets=list, timestamps=list, keys=list, values=list, headers=list, count=int64_t)
-cpdef read_columns(bytes block, header, into)
+cpdef read_columns(bytes block, header, into, bint with_headers=*)
 
-@cython.locals(cursor=_Cursor, _=int64_t)
+@cython.locals(cursor=_Cursor)
 cpdef list read_outlines(bytes block, header)

@@ -44,8 +44,10 @@ def _read_all(cursor: _Cursor) -> list[Record]:
     return records
 
 
-def read_columns(block: bytes, header: BatchHeader, into: RecordColumns) -> None:
-    """Like `read_records`, but appends to `into`. `block` is from `read_record_block`."""
+def read_columns(block: bytes, header: BatchHeader, into: RecordColumns, with_headers: bool = True) -> None:
+    """Like `read_records`, but appends to `into`. `block` is from `read_record_block`.
+
+    Without `with_headers`, the headers are checked, and each record seems to have none."""
     cursor = _Cursor(block, header)
     offsets, timestamps, keys, values, headers = into.offsets, into.timestamps, into.keys, into.values, into.headers
     while cursor.begin_record():
@@ -54,6 +56,9 @@ def read_columns(block: bytes, header: BatchHeader, into: RecordColumns) -> None
         keys.append(cursor.read_field())
         values.append(cursor.read_field())
         count = cursor.read_header_count()
+        if count and not with_headers:
+            cursor.skip_headers(count)
+            count = 0
         headers.append(cursor.read_headers(count) if count else ())
 
 
@@ -63,10 +68,7 @@ def read_outlines(block: bytes, header: BatchHeader) -> list[Outline]:
     outlines = []
     while cursor.begin_record():
         key, has_value = cursor.read_field(), cursor.skip_field() >= 0
-        for _ in range(cursor.read_header_count()):
-            if cursor.skip_field() < 0:
-                raise invalid_record("a header has no key")
-            cursor.skip_field()
+        cursor.skip_headers(cursor.read_header_count())
         outlines.append((cursor.offset, cursor.timestamp, key, has_value, cursor.offset_at, cursor.end))
     return outlines
 
@@ -153,6 +155,12 @@ class _Cursor:
                 raise invalid_record("a header has no key")
             headers.append((name.decode("utf-8", "surrogateescape"), self.read_field()))
         return headers
+
+    def skip_headers(self, count: int) -> None:
+        for _ in range(count):
+            if self.skip_field() < 0:
+                raise invalid_record("a header has no key")
+            self.skip_field()
 
     def read_number(self, bits: int) -> int:
         """Read a varint or varlong, as varint.py describes them."""

@@ -9,6 +9,7 @@ import subprocess
 import sys
 import sysconfig
 import threading
+from dataclasses import replace
 from importlib.util import find_spec
 from pathlib import Path
 from urllib.request import urlopen
@@ -71,6 +72,17 @@ def test_both_return_the_same_result_or_error_for_a_batch(rows, codec, damage, h
     batch = assemble(header, compress(codec, damaged(valid[61:], damage)))
 
     assert INSTALLED.read_batch(batch) == SOURCES.read_batch(batch)
+
+
+@given(rows=RECORDS.filter(bool), damage=DAMAGE)
+def test_skipping_headers_changes_no_other_field_and_no_error(rows, damage):
+    valid = build_batch([Record(offset, *fields) for offset, fields in enumerate(rows)])
+
+    read = INSTALLED.read_batch(assemble(read_batch_header(valid), damaged(valid[61:], damage)))
+
+    whole = read["columns"]
+    expected = [replace(each, headers=[]) for each in whole] if isinstance(whole, list) else whole
+    assert read["columns without headers"] == expected
 
 
 @needs_build

@@ -40,12 +40,13 @@ class Parsers:
             "intact": self.plain_batch.read_intact_header(memoryview(inside)[:end], 6),
             "records": outcome(self.decoding.read_records, batch, 0, header, decompressed_bytes_max=UNPACKED_BYTES_MAX),
             "columns": outcome(self._columns, batch[61:], header),
+            "columns without headers": outcome(self._columns, batch[61:], header, False),
             "outlines": outcome(self.decoding.read_outlines, batch[61:], header),
             "filtered": outcome(self._filter, batch, header),
         }
 
-    def _columns(self, block, header):
-        self.decoding.read_columns(block, header, columns := RecordColumns())
+    def _columns(self, block, header, with_headers=True):
+        self.decoding.read_columns(block, header, columns := RecordColumns(), with_headers)
         return list(columns)
 
     def _filter(self, batch, header):

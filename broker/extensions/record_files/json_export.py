@@ -12,12 +12,22 @@ import base64
 import json
 import zlib
 from collections.abc import Sequence
-from itertools import chain, islice
+from functools import cache
+from itertools import chain
+from operator import itemgetter
 from typing import Any
 
 import msgspec
 
-from millstream.broker.extensions.record_files.templates import Block, Decode, Decoded, filled
+from millstream.broker.extensions.record_files.templates import (
+    Block,
+    Column,
+    Decode,
+    Decoded,
+    by_record,
+    digits,
+    joined,
+)
 from millstream.broker.text.exact_json import read_exactly, rewrite_exactly, write_exactly
 from millstream.protocol.records import Header
 
@@ -27,33 +37,29 @@ _encode = msgspec.json.Encoder().encode
 def json_lines(block: Block, decode: Decode) -> bytes:
     """Each line has the topic, the partition, the partition count, and the fields of its record."""
     place = {"topic": block.topic, "partition": block.partition, "partition_count": block.partition_count}
-    records, start = block.records, write_exactly(place)
-    fields = b', "offset": %d, "timestamp": %d, "key%b": %b, "value%b": %b, "headers": [%b]}\n'
-    columns: list[Sequence[object]] = [
-        records.offsets,
-        records.timestamps,
-        *_side("key", records.keys, decode(block, "key")),
-        *_side("value", records.values, decode(block, "value")),
-        _headers(records.headers),
-    ]
-    return filled(start[:-1].encode().replace(b"%", b"%%") + fields, columns, len(records))
+    records = block.records
+    columns: list[Column] = [write_exactly(place)[:-1].encode(), b', "offset": ', digits(records.offsets)]
+    columns += b', "timestamp": ', digits(records.timestamps)
+    columns += b', "key', *_side("key", records.keys, decode(block, "key"))
+    columns += b', "value', *_side("value", records.values, decode(block, "value"))
+    return joined([*columns, b', "headers": [', _headers(records.headers), b"]}\n"], len(records))
 
 
-def _side(name: str, column: list[bytes | None], decoded: Sequence[Decoded | None] | None) -> tuple[list[bytes], ...]:
+def _side(name: str, column: list[bytes | None], decoded: Sequence[Decoded | None] | None) -> tuple[Column, Column]:
     if not decoded:
         return _plain(column)
     texts = [each and _decoded_fields(name, each) for each in decoded]
-    suffixes, contents = _plain([None if text else data for text, data in zip(texts, column, strict=True)])
-    return suffixes, [text or content for text, content in zip(texts, contents, strict=True)]
+    ends, contents = _plain([None if text else data for text, data in zip(texts, column, strict=True)])
+    return ends, [text or content for text, content in zip(texts, contents, strict=True)]
 
 
-def _plain(column: Sequence[bytes | None]) -> tuple[list[bytes], list[bytes]]:
-    """For each item, the suffix of its field's name, and its JSON. msgspec writes bytes in base64."""
+def _plain(column: Sequence[bytes | None]) -> tuple[Column, list[bytes]]:
+    """The end of the field's name, and the JSON of each item. msgspec writes bytes in base64."""
     try:
-        return [b""] * len(column), [b"null" if each is None else _encode(each.decode()) for each in column]
+        return b'": ', [b"null" if each is None else _encode(each.decode()) for each in column]
     except UnicodeDecodeError:
         items = list(map(_text_if_possible, column))
-        return [b"_base64" if type(each) is bytes else b"" for each in items], list(map(_encode, items))
+        return [b'_base64": ' if type(each) is bytes else b'": ' for each in items], list(map(_encode, items))
 
 
 def _text_if_possible(data: bytes | None) -> str | bytes | None:
@@ -63,16 +69,13 @@ def _text_if_possible(data: bytes | None) -> str | bytes | None:
         return data
 
 
-def _headers(column: Sequence[Sequence[Header]]) -> list[bytes]:
-    if not any(column):
-        return [b""] * len(column)
-    headers = list(chain.from_iterable(column))
-    names = [name for name, _ in headers]
-    quoted = {name: write_exactly(name).encode() for name in set(names)}
-    columns = [[quoted[name] for name in names], *_plain([value for _, value in headers])]
+def _headers(column: Sequence[Sequence[Header]]) -> Column:
+    if not (headers := list(chain.from_iterable(column))):
+        return b""
+    start = cache(lambda name: b'{"key": %b, "value' % write_exactly(name).encode())
+    columns = [list(map(start, map(itemgetter(0), headers))), *_plain(list(map(itemgetter(1), headers))), b"}\n"]
     # JSON has no raw line breaks, so they can separate the headers.
-    objects = iter(filled(b'{"key": %b, "value%b": %b}\n', columns, len(headers)).split(b"\n"))
-    return [b", ".join(islice(objects, len(each))) for each in column]
+    return by_record(joined(columns, len(headers)).split(b"\n"), column, b", ")
 
 
 def _decoded_fields(name: str, decoded: Decoded) -> bytes | None:

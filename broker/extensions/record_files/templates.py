@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import datetime
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple
+from functools import cache
+from itertools import chain, islice, repeat
+from typing import TYPE_CHECKING, NamedTuple, cast
+
+import msgspec
 
 from millstream.broker.text.number_types import NumberType
 from millstream.broker.text.printing import plain_text
@@ -18,6 +22,7 @@ if TYPE_CHECKING:
 _TOKEN = re.compile(rb"%(.?)|\\(x[0-9a-fA-F]{1,2}|.)", re.DOTALL)
 _ESCAPES = {b"n": b"\n", b"t": b"\t", b"r": b"\r", b"0": b"\0", b"\\": b"\\"}
 _LINE_PARTS = re.compile(r"[^\n\t]+")
+_encode_lines = msgspec.json.Encoder().encode_lines
 
 
 class Block(NamedTuple):
@@ -44,19 +49,15 @@ class Decoded(NamedTuple):
 
 
 Printer = Callable[[Block], bytes]
+# One text for all records of a block, or else a text for each of them.
+Column = bytes | Sequence[bytes]
+Field = Callable[[Block], Column]
 # Decodes the keys or the values of a block. An item is None for data without a schema, and the result if all are.
 Decode = Callable[[Block, "Side"], Sequence[Decoded | None] | None]
 
 
 def no_schema(block: Block, side: Side) -> None:
     """The `Decode` function to use if there is no schema registry."""
-
-
-class Field(NamedTuple):
-    """`of` returns one item for each record, which replaces the placeholder in `pattern`, such as %b or %d."""
-
-    of: Callable[[Block], Sequence[object]]
-    pattern: bytes = b"%b"
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,19 +77,33 @@ class Style:
     for_terminal: bool = False
 
 
-def filled(pattern: bytes, columns: Sequence[Sequence[object]], count: int) -> bytes:
-    """`pattern` once for each of `count` records, with the record's item of each column in its placeholders."""
-    items: list[object] = [None] * (count * len(columns))
-    for index, column in enumerate(columns):
-        items[index :: len(columns)] = column
-    return pattern * count % tuple(items)
+def joined(columns: Sequence[Column], count: int) -> bytes:
+    """The texts of `count` records, record by record."""
+    row: list[Column] = []
+    for column in columns:
+        if row and isinstance(row[-1], bytes) and isinstance(column, bytes):
+            row[-1] += column
+        elif column:
+            row.append(column)
+    texts = row * count
+    for index, column in enumerate(row):
+        if not isinstance(column, bytes):
+            texts[index :: len(row)] = column
+    return b"".join(cast("list[bytes]", texts))
+
+
+def digits(numbers: Sequence[int]) -> list[bytes]:
+    return _encode_lines(numbers).split()
+
+
+def by_record(texts: Iterable[bytes], headers: Sequence[Sequence[Header]], separator: bytes) -> list[bytes]:
+    """Joins the `texts` of each record's headers."""
+    return list(map(separator.join, map(islice, repeat(iter(texts)), map(len, headers))))
 
 
 def printer_of(parts: Sequence[bytes | Field]) -> Printer:
     """Prints these texts and fields for each record."""
-    pattern = b"".join([each.pattern if isinstance(each, Field) else each.replace(b"%", b"%%") for each in parts])
-    fields = [each.of for each in parts if isinstance(each, Field)]
-    return lambda block: filled(pattern, [field(block) for field in fields], len(block.records))
+    return lambda block: joined([each(block) if callable(each) else each for each in parts], len(block.records))
 
 
 def parse_template(text: str, fields: Mapping[bytes, Field]) -> list[bytes | Field]:
@@ -119,21 +134,19 @@ def parse_template(text: str, fields: Mapping[bytes, Field]) -> list[bytes | Fie
 def fields_of(style: Style, decode: Decode) -> dict[bytes, Field]:
     """The field for each letter of a template. The letters are those of kcat, and %v from rpk."""
     return {
-        **dict.fromkeys((b"s", b"v"), Field(lambda block: _contents(block, "value", style, decode))),
-        b"k": Field(lambda block: _contents(block, "key", style, decode)),
-        b"S": Field(lambda block: [-1 if each is None else len(each) for each in block.records.values], b"%d"),
-        b"K": Field(lambda block: [-1 if each is None else len(each) for each in block.records.keys], b"%d"),
-        b"t": Field(lambda block: [block.topic.encode()] * len(block.records)),
-        b"p": Field(lambda block: [b"%d" % block.partition] * len(block.records)),
-        b"o": Field(lambda block: block.records.offsets, b"%d"),
-        b"T": Field(lambda block: block.records.timestamps, b"%d"),
-        b"h": Field(
-            lambda block: [_headers(each, style) if each else style.no_headers for each in block.records.headers]
-        ),
+        **dict.fromkeys((b"s", b"v"), lambda block: _contents(block, "value", style, decode)),
+        b"k": lambda block: _contents(block, "key", style, decode),
+        b"S": lambda block: digits([-1 if each is None else len(each) for each in block.records.values]),
+        b"K": lambda block: digits([-1 if each is None else len(each) for each in block.records.keys]),
+        b"t": lambda block: block.topic.encode(),
+        b"p": lambda block: b"%d" % block.partition,
+        b"o": lambda block: digits(block.records.offsets),
+        b"T": lambda block: digits(block.records.timestamps),
+        b"h": lambda block: _headers(block.records.headers, style),
     }
 
 
-def _contents(block: Block, side: Side, style: Style, decode: Decode) -> Sequence[bytes | None]:
+def _contents(block: Block, side: Side, style: Style, decode: Decode) -> Column:
     texts, number_type = block.data(side), style.key_type if side == "key" else style.value_type
     if number_type is not None:
         texts = [each and _number(each, number_type) for each in texts]
@@ -143,17 +156,17 @@ def _contents(block: Block, side: Side, style: Style, decode: Decode) -> Sequenc
     if style.for_terminal:
         texts = [each and _terminal_text(each) for each in texts]
     null, empty = style.null, style.empty
-    return texts if all(texts) else [null if each is None else each or empty for each in texts]
+    return cast("Column", texts) if all(texts) else [null if each is None else each or empty for each in texts]
 
 
-def _headers(headers: Sequence[Header], style: Style) -> bytes:
+def _headers(column: Sequence[Sequence[Header]], style: Style) -> Column:
+    headers = list(chain.from_iterable(column))
     if style.header_type is not None:
         headers = [(name, value and _number(value, style.header_type)) for name, value in headers]
-    texts = [
-        name.encode("utf-8", "surrogateescape") + style.after_header_name + (style.null if value is None else value)
-        for name, value in headers
-    ]
-    return style.between_headers.join(map(_terminal_text, texts) if style.for_terminal else texts)
+    start, null = cache(lambda name: name.encode("utf-8", "surrogateescape") + style.after_header_name), style.null
+    texts = [start(name) + (null if value is None else value) for name, value in headers]
+    lines = by_record(map(_terminal_text, texts) if style.for_terminal else texts, column, style.between_headers)
+    return [line or style.no_headers for line in lines]
 
 
 def _number(data: bytes, number_type: NumberType) -> bytes:

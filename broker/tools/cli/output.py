@@ -21,7 +21,14 @@ from millstream.protocol import KafkaError
 Row = Mapping[str, Any]
 
 # Control characters that JSON allows in strings, and invisible marks. Some of them reverse the text that follows.
-_INVISIBLE = re.compile("[\x7f-\x9f\u061c\u200b-\u200f\u2028-\u202e\u2060-\u2069\ufeff]")
+# Each is a pattern for UTF-8 that begins with one fixed byte.
+_INVISIBLE = (
+    b"\x7f",
+    b"\xc2[\x80-\x9f]",  # U+0080 to U+009F
+    b"\xd8\x9c",  # U+061C
+    b"\xe2(?:\x80[\x8b-\x8f\xa8-\xae]|\x81[\xa0-\xa9])",  # U+200B to U+200F, U+2028 to U+202E, U+2060 to U+2069
+    b"\xef\xbb\xbf",  # U+FEFF
+)
 
 
 def accept_any_text() -> None:
@@ -71,8 +78,17 @@ def json_text(value: Any, *, indent: int | None = None, ensure_ascii: bool = Fal
 
 def visible_json(text: str) -> str:
     """The same JSON with escapes for invisible characters."""
-    # The first check is much faster, and nearly always sufficient.
-    return text if text.isprintable() else _INVISIBLE.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+    if text.isprintable():
+        return text
+    return visible_utf8(text.encode("utf-8", "surrogatepass")).decode("utf-8", "surrogatepass")
+
+
+def visible_utf8(data: bytes) -> bytes:
+    """`visible_json` for JSON in UTF-8."""
+    for pattern in _INVISIBLE:
+        if pattern[0] in data:  # much faster than the pattern, and most alphabets have none of these bytes
+            data = re.sub(pattern, lambda found: b"\\u%04x" % ord(found[0].decode()), data)
+    return data
 
 
 def show_rows(rows: Sequence[Row], *, columns: Mapping[str, str], as_json: bool, empty: str = "No results.") -> None:

@@ -10,6 +10,7 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
+from millstream.broker.extensions.record_files.templates import no_schema
 from millstream.broker.operations.time_range import TimeRange
 from millstream.broker.text.number_types import NumberType
 from millstream.broker.text.printing import unescaped
@@ -26,6 +27,7 @@ from millstream.broker.tools.cli.records.record_formats import (
     OWN_STYLE,
     Format,
     formatter,
+    may_print_headers,
     number_type_of,
     parse_format,
 )
@@ -182,6 +184,7 @@ def consume_topic(
     times = TimeRange() if has_positions else TimeRange(start_time_ms(start), until_ms)
     # An export has only one form, so that `produce --format json` needs no guess.
     decode = schema_decoder(client, schema_registry, properties, avro_json=avro_json and kind is not Format.JSON)
+    needs_headers = may_print_headers(kind, properties) or decode is not no_schema  # a header can name the schema
     printer = formatter(
         kind,
         unescaped(key_separator),
@@ -190,7 +193,8 @@ def consume_topic(
         for_terminal=sys.stdout.isatty(),
         style=KCAT_STYLE if shows_null else KAFKA_STYLE if like_kafka else OWN_STYLE,
     )
-    output = Output(printer, 0 if properties.text("max.messages") else max_messages, timeout_ms, times, searches)
+    limit = 0 if properties.text("max.messages") else max_messages
+    output = Output(printer, limit, timeout_ms, times, searches, needs_headers=needs_headers)
     read_committed = isolation_level is IsolationLevel.READ_COMMITTED if isolation_level else not current_tool()
     wanted = Wanted(topic, regex, partition, start, group, read_committed, follow, until_ms if has_positions else None)
     print_topic(client, wanted, properties, output)

@@ -33,6 +33,15 @@ LAST_STALL_S_MAX = 5.0
 CHECK_MS = 5
 # Records count as received block by block, so a block should be no larger than a pipe.
 BLOCK_BYTES = 64 * 1024
+# The largest pipe that Linux allows by default.
+WIDE_PIPE_BYTES = 1024 * 1024
+
+
+def widen_pipe() -> None:
+    """Let stdout hold a whole block of records, so that the next one is prepared while the reader takes it."""
+    if sys.platform == "linux":
+        with suppress(OSError):  # it is no pipe, or the user's pipes have reached their limit
+            fcntl.fcntl(sys.stdout.fileno(), fcntl.F_SETPIPE_SZ, WIDE_PIPE_BYTES)
 
 
 class _Block(NamedTuple):

@@ -24,6 +24,7 @@ from millstream.broker.tools.cli.records.output_pipe import (
     END_STALL_S_MAX,
     LAST_STALL_S_MAX,
     OutputPipe,
+    widen_pipe,
 )
 from millstream.broker.tools.cli.records.subscription import Subscription, Wanted
 from millstream.broker.tools.cli.topics.patterns import chosen_topics, pattern_of
@@ -54,6 +55,8 @@ def print_topic(client: Client, wanted: Wanted, properties: Properties, output: 
         topics = chosen_topics(client, None, [pattern_of(wanted.topic)], internal=False)
     if subscription.member is not None:
         output.handle_signals()
+    elif not wanted.follow:  # pipes of commands that keep running would add up to the user's limit
+        widen_pipe()
     topic, group = topics[0] if len(topics) == 1 else wanted.topic, wanted.group
     with (
         needing(client, "READ", topic, ["--consumer", "--topic", topic, *(["--group", group] if group else [])]),
@@ -112,8 +115,16 @@ class Output:
     It stops if no record arrives for `timeout_ms`."""
 
     def __init__(
-        self, printer: Printer, limit: int | None, timeout_ms: int | None, times: TimeRange, searches: Sequence[Search]
+        self,
+        printer: Printer,
+        limit: int | None,
+        timeout_ms: int | None,
+        times: TimeRange,
+        searches: Sequence[Search],
+        *,
+        needs_headers: bool,
     ) -> None:
+        self._needs_headers = needs_headers
         self._times = times
         self._searches = searches
         self._printer = printer
@@ -141,6 +152,7 @@ class Output:
             progress.throttled_s_max = max(progress.idle_s_max, THROTTLED_S_MAX)
         if pipe is not None:
             progress.block_records_max = 1
+        progress.with_headers = self._needs_headers or bool(self._searches)
         if self._times:
             progress.is_wanted = self._times.may_be_in
         # No progress bar if the records are printed to the terminal, or if there is no end.

@@ -21,7 +21,7 @@ from millstream.broker.extensions.record_files.templates import (
     summaries,
 )
 from millstream.broker.text.number_types import NumberType
-from millstream.broker.tools.cli.output import say_no_effect, visible_json
+from millstream.broker.tools.cli.output import say_no_effect, visible_utf8
 from millstream.broker.tools.cli.records.console_properties import Properties
 
 _NUMBERS = {
@@ -86,11 +86,16 @@ def formatter(
             raise typer.BadParameter(str(error), param_hint="--format") from None
     line_end = properties.data("line.separator", "\n")
     if kind is Format.FULL:
-        return printer_of([Field(partial(summaries, decode)), line_end])
+        return printer_of([partial(summaries, decode), line_end])
     if kind is Format.JSON:
         return _json_printer(decode, line_end)
     fields = fields_of(_with_properties(style, properties, for_terminal=for_terminal), decode)
     return printer_of([*_columns(kind, separator, properties, fields, like_kafka=style is KAFKA_STYLE), line_end])
+
+
+def may_print_headers(kind: Format | Template, properties: Properties) -> bool:
+    """Call it before `formatter` reads the properties."""
+    return kind in (Format.FULL, Format.JSON) or "%h" in kind or "print.headers" in properties
 
 
 def _json_printer(decode: Decode, line_end: bytes) -> Printer:
@@ -98,9 +103,7 @@ def _json_printer(decode: Decode, line_end: bytes) -> Printer:
     from millstream.broker.extensions.record_files.json_export import json_lines
 
     def lines_of(block: Block) -> bytes:
-        lines = json_lines(block, decode)
-        if not lines.isascii() or b"\x7f" in lines:
-            lines = visible_json(lines.decode()).encode()
+        lines = visible_utf8(json_lines(block, decode))
         return lines if line_end == b"\n" else lines.replace(b"\n", line_end)
 
     return lines_of
@@ -124,13 +127,13 @@ def _columns(
     for name in ("print.epoch", "print.delivery"):
         if properties.flag(name):
             raise typer.BadParameter(f"{name}=true is not supported", param_hint="--formatter-property")
-    printable = {
-        "timestamp": Field(fields[b"T"].of, b"CreateTime:%d"),
-        "partition": Field(fields[b"p"].of, b"Partition:%b"),
-        "offset": Field(fields[b"o"].of, b"Offset:%d"),
-        "headers": fields[b"h"],
-        "key": fields[b"k"],
-        "value": fields[b"s"],
+    printable: dict[str, tuple[bytes, Field]] = {
+        "timestamp": (b"CreateTime:", fields[b"T"]),
+        "partition": (b"Partition:", fields[b"p"]),
+        "offset": (b"Offset:", fields[b"o"]),
+        "headers": (b"", fields[b"h"]),
+        "key": (b"", fields[b"k"]),
+        "value": (b"", fields[b"s"]),
     }
     # KEY_VALUE prints the key in spite of print.key=false.
     names = [
@@ -145,7 +148,7 @@ def _columns(
         may_be_empty = like_kafka or names == ["key", "value"]
         separator = properties.text("key.separator", separator) or ("" if may_be_empty else separator)
     between = separator.encode("utf-8", "surrogateescape")
-    return [part for name in names for part in (between, printable[name])][1:]
+    return [part for name in names for part in (between, *printable[name])][1:]
 
 
 def number_type_of(java_class: str) -> NumberType | None:

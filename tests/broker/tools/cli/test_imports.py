@@ -117,6 +117,9 @@ def test_repeated_headers_are_written_in_order(command, tmp_path):
 
     headers = json.loads(command("consume", "tagged", "--json"))["headers"]
     assert [(each["key"], each["value"]) for each in headers] == [("tag", "a"), ("tag", "b"), ("note", " c=d ")]
+    assert command("consume", "tagged") == "x\n"
+    assert command("consume", "tagged", "-F", "%h") == "tag=a,tag=b,note= c=d "
+    assert command("consume", "tagged", "-F", "full").endswith("tag:a  tag:b  note: c=d   x\n")
 
 
 def test_repeated_options_name_more_partitions_or_are_refused(command):

@@ -36,7 +36,7 @@ def consumer(broker: BrokerProcess, topic: str, *arguments: str) -> subprocess.P
 def numbers(broker: BrokerProcess, tmp_path: Path) -> str:
     """A topic with 50,000 records, which is more than the buffer of a pipe."""
     path = tmp_path / "numbers"
-    path.write_text("".join(f"{number:>20}\n" for number in range(50_000)))
+    path.write_text("".join(f"{number:>30}\n" for number in range(50_000)))
     topic = f"numbers-{tmp_path.name}"
     assert run(["topics", "create", topic, "-b", broker.bootstrap]) == 0
     assert run(["produce", topic, "-f", str(path), "-b", broker.bootstrap]) == 0

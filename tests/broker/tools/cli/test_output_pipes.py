@@ -17,7 +17,7 @@ from support.waiting import DEADLINE_S, wait_until
 from millstream.broker.client.groups import describe_group
 from millstream.broker.client.offsets import committed_offsets
 from millstream.broker.client.producer import Producer
-from millstream.broker.tools.cli.records.output_pipe import OutputPipe
+from millstream.broker.tools.cli.records.output_pipe import WIDE_PIPE_BYTES, OutputPipe
 
 LINES = [b"%07d %b\n" % (number, b"x" * 91) for number in range(3000)]
 PARTITION = ("orders", 0)
@@ -72,7 +72,7 @@ def committed(node, topic):
 
 @pytest.mark.slow
 def test_export_is_complete_when_a_signal_cuts_a_write_short(start):
-    process, output = start("consume T", len(LINES))
+    process, output = start(f"consume T --follow --max-messages {len(LINES)}", len(LINES))
     wait_until_full(output)
 
     process.send_signal(signal.SIGSTOP)
@@ -92,6 +92,15 @@ def test_text_is_complete_when_the_pipe_is_non_blocking(start, unbuffered):
     text = output.read()
 
     assert (len(text) > size, text[-2:], process.wait(DEADLINE_S)) == (True, b"]\n", 0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("options", "is_widened"), [("", True), ("--follow --max-messages 1", False)])
+def test_pipe_is_widened_only_for_an_export_that_ends(start, options, is_widened):
+    process, output = start(f"consume T {options}", 1)
+
+    assert (output.read(), process.wait(DEADLINE_S)) == (LINES[0], 0)
+    assert (fcntl.fcntl(output, fcntl.F_GETPIPE_SZ) == WIDE_PIPE_BYTES) is is_widened
 
 
 # --- commits ---

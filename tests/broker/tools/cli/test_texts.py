@@ -16,14 +16,15 @@ from support.record_lines import printed
 from millstream.broker.client.client import parse_addresses
 from millstream.broker.client.errors import ClientError
 from millstream.broker.extensions.record_files.lines import read_lines
+from millstream.broker.extensions.record_files.templates import Block
 from millstream.broker.tools.cli.cluster.screen import PlainScreen
 from millstream.broker.tools.cli.cluster.state import ClusterState
 from millstream.broker.tools.cli.options import parse_partitions, parse_settings, parse_time_ms
-from millstream.broker.tools.cli.output import format_cell, show_json, show_rows
+from millstream.broker.tools.cli.output import format_cell, json_text, show_json, show_rows
 from millstream.broker.tools.cli.records.record_formats import Format, formatter, parse_format
 from millstream.broker.tools.terminal import literal_console
 from millstream.protocol.partitioner import murmur2
-from millstream.protocol.records import Record
+from millstream.protocol.records import Record, RecordColumns
 
 
 def test_key_hash_equals_that_of_other_clients() -> None:
@@ -127,6 +128,27 @@ def test_values_cannot_change_the_terminal() -> None:
     on_terminal = formatter(Format.KEY_VALUE, "=", for_terminal=True)
     assert printed(on_terminal, record) == b"\\x1b[2J=a\tb\n\\x1b]0;title\\x07\\x9b\\u202e\n"
     assert printed(formatter(Format.VALUE, ""), record) == record.value + b"\n"
+
+
+def test_json_escapes_exactly_the_invisible_characters_of_all_alphabets() -> None:
+    ranges = [(0x7F, 0x9F), (0x61C, 0x61C), (0x200B, 0x200F), (0x2028, 0x202E), (0x2060, 0x2069), (0xFEFF, 0xFEFF)]
+    escapes = {code: f"\\u{code:04x}" for first, last in ranges for code in range(first, last + 1)}
+    text = "".join(map(chr, [*range(0xD800), *range(0xE000, 0x1_0000), *range(0x1_F000, 0x2_3000)]))
+    expected = json.dumps(text, ensure_ascii=False).translate(escapes)
+
+    line = printed(formatter(Format.JSON, ""), Record(0, 0, None, text.encode(), [("\u202e", b"\x7f")]))
+
+    assert line.decode().endswith(f'"value": {expected}, "headers": [{{"key": "\\u202e", "value": "\\u007f"}}]}}\n')
+    assert json_text([text, "\ud800"]) == f'[{expected}, "\ud800"]'
+
+
+def test_each_record_of_a_block_is_printed_with_its_own_fields() -> None:
+    headers = [[("a", b"1"), ("b", None)], [], [("a", b"\n")]]
+    records = RecordColumns.of(Record(offset, -1, None, b"%", own) for offset, own in enumerate(headers))
+
+    lines = formatter(parse_format(r"%t%p %o %T %K [%h] %s\n"), "")(Block("t", 3, records, 4))
+
+    assert lines == b"t3 0 -1 -1 [a=1,b=] %\nt3 1 -1 -1 [] %\nt3 2 -1 -1 [a=\n] %\n"
 
 
 def test_json_uses_base64_when_bytes_are_not_utf_8() -> None:
