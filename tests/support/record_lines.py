@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from millstream.broker.extensions.record_files.formats import InputFormat
-from millstream.broker.extensions.record_files.line_checks import Lines
+from millstream.broker.extensions.record_files.lines import Lines
 from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS, Reporter
 from millstream.broker.extensions.record_files.templates import Block
 from millstream.broker.extensions.record_files.value_lines import ValueRules

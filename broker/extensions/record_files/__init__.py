@@ -2,13 +2,12 @@
 
 Each stage takes a block of lines or records, as one list for each field. So a record costs no object of its own.
 
-    file ─► lines ─► Lines ─► parsing ─► NewRecords ─► exports ─► operations/imports
-              │                  ├─ value_lines       a value, or a key and a value
-              │                  └─ json_import       a whole record
-              ├─ json_documents     values of JSON that take several lines
-              └─ csv_rows           rows that take several lines
+    file ─► readers ─► Lines ─► parsing ─► NewRecords ─► exports ─► operations/imports
+              ├─ lines             ├─ value_lines       a value, or a key and a value
+              ├─ json_documents    └─ json_import       a whole record
+              └─ csv_rows
 
     client/consumer ─► RecordColumns ─► templates or json_export ─► file
 
-Most checks first ask whether a block has anything unusual, and only then look at its single lines.
+Most stages first ask whether a block has anything unusual, and only then look at its single lines.
 """

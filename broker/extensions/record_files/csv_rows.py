@@ -1,112 +1,129 @@
-"""Rows of CSV that take several lines, because a quoted cell has a line break."""
+"""The reader of CSV and TSV. The module `csv` finds the end of each row, and the row keeps its bytes.
+
+A quotation mark in a quoted cell is doubled (RFC 4180), or follows a backslash (Spark, MySQL). Few rows are valid in
+both ways but end differently. For those, the last row that was valid in only one way decides. Before such a row,
+the RFC applies, unless it would leave a quotation mark in an unquoted cell.
+"""
 
 from __future__ import annotations
 
+import csv
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
 
-from millstream.broker.extensions.record_files.line_checks import Chunk, LineChecks
+from millstream.broker.extensions.record_files.lines import (
+    LINE_BYTES_MAX,
+    Chunks,
+    LineLimit,
+    Lines,
+    WrongFormat,
+    plain_lines,
+)
 
 # The columns of the console's download.
 CSV_COLUMNS = ("partition", "offset", "time", "key", "value", "headers")
-# A row of CSV (RFC 4180) with any usual delimiter, and one that ends inside a quoted cell. Blanks may surround a quoted
-# cell. Other cells may have quotation marks, as in 5" nail, unless they begin like JSON.
-_OPEN_CELL = rb' *+"(?:[^"]++|"")*+'
-_CELL = rb'(?:%b" *+|(?![ \[{]*+")[^,;\t|]*+)' % _OPEN_CELL
-# An atomic group instead of `*+`, with which Python 3.11.2 continues inside the repetition that has failed.
-_FIRST_CELLS = rb"(?>(?:%b[,;\t|])*)" % _CELL
-_ROW = re.compile(_FIRST_CELLS + _CELL)
-_OPEN_ROW = re.compile(_FIRST_CELLS + _OPEN_CELL)
 # A quotation mark that is not closed within so many bytes does not begin a cell.
 ROW_BYTES_MAX = 1024 * 1024
+# Only the ends of rows matter. So all delimiters become commas, and spaces around quoted cells are left out.
+_CSV, _TSV = bytes.maketrans(b";\t|", b",,,"), bytes.maketrans(b",\t", b"_,")
+_QUOTED_CELL = re.compile(r'(?<![^,\n])(?:"[^"]*"?)+')
+_ESCAPED = re.compile(rb'\\[\\"]')
+
+
+class _Unfinished(Exception):
+    """The row goes on in lines that are not read yet."""
 
 
 class CsvRows:
-    """Joins the lines of each row of a CSV file. A row has the number of its first line."""
+    """Reads one input."""
 
-    def __init__(self, file: str, checks: LineChecks) -> None:
-        self._file = file
-        self._checks = checks
-        self._number = 0
-        # The first row that has only one line, usually the heading.
-        self._first_row = b""
-        # The lines of a row whose quoted cell is not closed yet.
-        self._open: list[bytes | None] = []
-        self._open_bytes = 0
-        self._warned: set[str] = set()
+    def __init__(self, *, is_tsv: bool) -> None:
+        self._table = _TSV if is_tsv else _CSV
+        self._has_backslashes: bool | None = None
+        self._is_at_end = False
+        csv.field_size_limit(max(LINE_BYTES_MAX, csv.field_size_limit()))
 
-    def joined(self, chunks: Iterator[Chunk]) -> Iterator[Chunk]:
-        for lines, size in chunks:
-            if self._first_row and not self._open and not any(map(_OPEN_ROW.fullmatch, _with_quotes(lines))):
-                self._number += len(lines)
-                yield lines, size
+    def read(self, chunks: Chunks, limit: Callable[[], LineLimit]) -> Iterator[Lines]:
+        """Raises InvalidLine after the rows before a mistake."""
+        lines: list[bytes] = []
+        count = 0
+        for block in chain(plain_lines(chunks, limit, line_end=b""), [Lines((), (), 0)]):
+            lines += block.texts
+            self._is_at_end = not block.texts
+            starts, end, is_wrong = self._row_starts(lines)
+            if len(starts) == end:
+                yield Lines.after(count, [each.removesuffix(b"\r") for each in lines[:end]], block.read_bytes)
             else:
-                yield [row for line in lines for row in self._add(line)], size
-        if self._open:
-            yield self._close(), 0
+                rows = [
+                    b"\n".join(lines[a:b]).removesuffix(b"\r") for a, b in zip(starts, [*starts[1:], end], strict=True)
+                ]
+                yield Lines([count + each + 1 for each in starts], rows, count + end, block.read_bytes)
+            lines, count = lines[end:], count + end
+            if is_wrong:
+                raise WrongFormat(count + 1, "a quoted cell is not closed")
 
-    def _add(self, line: bytes | None) -> list[bytes | None]:
-        self._number += 1
-        if not self._open and not _opens_cell(line):
-            self._first_row = self._first_row or line or b""
-            return [line]
-        text = line or b""
-        is_last = bool(self._open) and not _opens_cell(b'"' + text)
-        self._open.append(line)
-        self._open_bytes += len(text) + 1
-        return self._close() if is_last or self._open_bytes > ROW_BYTES_MAX else []
+    def _row_starts(self, lines: list[bytes]) -> tuple[Sequence[int], int, bool]:
+        """The index of each row's first line, the end of the last row, and whether an invalid row follows."""
+        text = b"\n".join(lines)
+        if b'"' not in text or (b'\\"' not in text and self._are_rows(text, len(lines))):
+            return range(len(lines)), len(lines), False
+        starts: list[int] = []
+        end = 0
+        while end < len(lines):
+            try:
+                if not (length := self._row_length(lines, end) if b'"' in lines[end] else 1):
+                    return starts, end, True
+            except _Unfinished:
+                break
+            starts.append(end)
+            end += length
+        return starts, end, False
 
-    def _close(self) -> list[bytes | None]:
-        lines, self._open, self._open_bytes = self._open, [], 0
-        row = b"\n".join([line or b"" for line in lines])
-        number = self._number - len(lines) + 1
-        if len(lines) == 1 or _are_whole_rows(row, self._first_row):
-            finding = "stray quotation marks do not join complete rows, so each line is a record"
-        elif _ROW.fullmatch(row):
-            finding = "a quoted cell has a line break, so the lines of its row are one record"
-            lines = [row, *[None] * (len(lines) - 1)]
-        else:
-            self._checks.doubt(number, "a quoted cell is not closed")
-            return lines
-        if finding not in self._warned:
-            self._warned.add(finding)
-            self._checks.warn(self._checks.with_escape(f"{self._file}, line {number}: {finding}"))
-        return lines
+    def _are_rows(self, text: bytes, count: int) -> bool:
+        """Fast path of `_row_length`: whether each line is a valid row."""
+        try:
+            return sum(1 for _ in csv.reader(self._outline(text).split("\n"), strict=True)) == count
+        except csv.Error:
+            return False
 
+    def _row_length(self, lines: list[bytes], start: int) -> int:
+        """The number of lines of the row that begins at `start`. 0 if it is invalid. Raises _Unfinished."""
+        doubled, escaped = (self._parsed_length(lines, start, has_backslashes=each) for each in (False, True))
+        if bool(doubled) != bool(escaped):
+            self._has_backslashes = bool(escaped)
+        has_backslashes = self._has_backslashes
+        if has_backslashes is None and doubled != escaped:
+            text = self._outline(b"\n".join(lines[start : start + max(doubled, escaped)]))
+            has_backslashes = '"' in _QUOTED_CELL.sub("", text)
+        if length := escaped if has_backslashes else doubled:
+            return length
+        # Writers that never quote leave quotation marks in cells, as in "Big" nail. Databases write TSV like that.
+        line = lines[start]
+        is_closed = len(list(csv.reader([self._outline(line), ""]))) == 2
+        tabs = {each.count(b"\t") for each in lines[start : start + 2] if each.strip()}
+        is_whole = self._table is _TSV and len(tabs) == 1
+        return int(is_closed or is_whole or _ESCAPED.sub(b"", line).count(b'"') % 2 == 0)
 
-def warning_of_rows(chunks: Iterator[Chunk], source: str, checks: LineChecks) -> Iterator[Chunk]:
-    """Pass the chunks on, and warn of the first line that seems to be a part of a CSV row."""
-    count = 0
-    for lines, size in chunks:
-        yield lines, size
-        suspects = [line for line in _with_quotes(lines) if line.count(b'"') % 2]
-        if first := next(filter(_opens_cell, suspects), None):
-            finding = (
-                "a quotation mark has no partner in this line. Rows with line breaks only stay whole in a file named "
-                ".csv or .tsv"
-            )
-            checks.warn(checks.with_escape(f"{source}, line {count + lines.index(first) + 1}: {finding}"))
-            break
-        count += len(lines)
-    yield from chunks
+    def _parsed_length(self, lines: list[bytes], start: int, *, has_backslashes: bool) -> int:
+        def outlines() -> Iterator[str]:
+            size = 0
+            for index in range(start, len(lines)):
+                yield self._outline(_ESCAPED.sub(b"_", lines[index]) if has_backslashes else lines[index])
+                if (size := size + len(lines[index]) + 1) > ROW_BYTES_MAX:
+                    return
+            if not self._is_at_end:
+                raise _Unfinished
 
+        reader = csv.reader(outlines(), strict=True)
+        try:
+            cells = next(reader)
+        except csv.Error:
+            return 0
+        # In TSV, two stray quotation marks can seem to enclose several rows, each of which has all its tabs.
+        tabs = {each.count(b"\t") for each in lines[start : start + reader.line_num]}
+        is_stray = self._table is _TSV and len(tabs) == 1 and any("," in each for each in cells)
+        return 1 if is_stray and b"".join(lines[start : start + reader.line_num]).count(b'"') == 2 else reader.line_num
 
-def _with_quotes(lines: Sequence[bytes | None]) -> list[bytes]:
-    """The lines, unless none of them can open a quoted cell: they have no quotation marks, or begin like JSON."""
-    texts = list(filter(None, lines))
-    return [] if b'"' not in b"".join(texts) or (min(texts) >= b'{"' and max(texts) < b"{#") else texts
-
-
-def _opens_cell(line: bytes | None) -> bool:
-    return line is not None and b'"' in line and _OPEN_ROW.fullmatch(line) is not None
-
-
-def _are_whole_rows(text: bytes, first_row: bytes) -> bool:
-    """Whether each line has the tabs of a whole row, and the only quoted cell would enclose some of them.
-
-    Databases export TSV without quoting, so stray quotation marks can seem to enclose several rows."""
-    counts = {line.count(b"\t") for line in text.split(b"\n")}
-    if first_row:
-        counts.add(b"".join(first_row.split(b'"')[::2]).count(b"\t"))
-    parts = text.split(b'"')
-    return len(counts) == 1 and len(parts) in (2, 3) and b"\t" in parts[1]
+    def _outline(self, text: bytes) -> str:
+        return text.translate(self._table, b" \r").decode("latin-1")

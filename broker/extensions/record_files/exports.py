@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from millstream.broker.client.new_records import NewRecords
-from millstream.broker.extensions.record_files.line_checks import InvalidLine, Lines
+from millstream.broker.extensions.record_files.lines import InvalidLine, Lines
 from millstream.broker.extensions.record_files.parsing import Parser
 from millstream.broker.operations.imports import Origin, Placement
 from millstream.broker.operations.partitioners import UnknownPartition
@@ -29,7 +29,7 @@ def placing(parse: Parser, placement: Placement, advice: str = "") -> Parser:
 
 
 def origin_of(line: bytes) -> Origin | None:
-    """None if the line is not exported."""
+    """None if the line is not exported, or does not name its topic."""
     # Imported late: most imports have no JSON.
     from millstream.broker.extensions.record_files.json_import import is_exported
     from millstream.broker.text.exact_json import read_exactly
@@ -37,5 +37,7 @@ def origin_of(line: bytes) -> Origin | None:
     if not is_exported(line):
         return None
     fields = read_exactly(line.decode("utf-8-sig", "replace"))
+    if "topic" not in fields:  # Kafka UI does not save it
+        return None
     count = fields.get("partition_count")  # kcat does not print it
     return Origin(str(fields["topic"]), count if type(count) is int and count > 0 else None)

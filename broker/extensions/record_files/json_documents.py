@@ -1,250 +1,209 @@
-"""Files in which lines are not records: values of JSON that take several lines, and blank lines around them."""
+"""The reader of JSON documents in any layout: one on each line, indented, or one after the other.
+
+A document keeps its bytes, and so its digits. Only its line breaks and their indentation are removed. Its number is
+that of its first line. If documents share a line, the later ones take the next numbers, so that `--skip-lines` can
+continue after any of them.
+
+The text is parsed as Latin-1, which keeps all bytes, whatever their encoding.
+"""
 
 from __future__ import annotations
 
-import codecs
 import json
 import re
-from collections.abc import Iterator, Sequence
-from itertools import chain, islice, repeat
-from operator import itemgetter
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from enum import Enum, auto
+from itertools import chain
 
-from millstream.broker.client.errors import InvalidRecord
-from millstream.broker.extensions.record_files.line_checks import ONE_LINE_EACH, Chunk, LineChecks
-from millstream.broker.text.printing import count_text
+import msgspec
 
-# More blank lines in a row than these are not an editor's leftovers.
-BLANK_END_LINES_MAX = 100_000
-# If so many lines continue one value of JSON, the file is not a list of lines of which the first is broken.
-JSON_LINES_MIN = 4
-# Indented JSON is checked as a whole before its first record, so it must fit into memory.
-INDENTED_BYTES_MAX = 32 * 1024 * 1024
-INDENTED_CHUNK_LINES = 10_000
-UNFINISHED = "the JSON does not end in this line. `jq -c .` joins such lines"
-_LIST_OF_OBJECTS = re.compile(rb"\s*\[\s*\{.*\}\s*,\s*\{")
-# Database viewers and shells write comments around the documents that they export.
-_COMMENTS = (b"//", b"/*", b"#", b"--")
-_BEFORE_VALUE = re.compile(r"[ \t\r\n,\x1a]*+(?=.)")
-# A line break after the start of an object, or of a list of objects.
-_JSON_FRAGMENT = re.compile(rb'\n(?:(?<=\{\n)[ \t]*+"[^"\n]++" *:|(?<=\[\n)[ \t]*+\{ *["\n])')
-_JSON_SUFFIXES = (".json", ".jsonl", ".ndjson")
-_CLOSING_BRACKETS = {b"{": b"}", b"[": b"]"}
-_JSON_STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"?')
+from millstream.broker.extensions.record_files.lines import (
+    BLOCK_LINES_MAX,
+    USUAL_LINE_BYTES_MAX,
+    Chunks,
+    LineLimit,
+    Lines,
+    WrongFormat,
+)
+from millstream.broker.text.exact_json import NOT_DECODED
+
+ONE_LINE_EACH = (
+    "each record needs a line of its own, as `jq -c` writes it; for the records of a list, use `jq -c '.[]'`"
+)
+# A list is parsed as a whole before its first item is a record, so it must fit into memory.
+DOCUMENT_BYTES_MAX = 32 * 1024 * 1024
+# Concatenated files can have a byte order mark before any document. Old Windows tools end a file with Ctrl-Z.
+_MARK = "\xef\xbb\xbf"
+_GAP = re.compile(rf"(?:[ \t\r,\x1a]+|{_MARK})*")
+_GAPS = re.compile(r"[ \t\r\n,\x1a]*")
+_SPACES = re.compile(r"[ \t\r]*")
 _INDENTATION = re.compile(r"[\r\n][ \t\r\n]*")
-# Logs begin their lines with a time or a process id in brackets, which is a list of JSON, too.
-_LOG_LINE = re.compile(rb"\[[ 0-9.]+\].")
-# Old Windows tools end a file with Ctrl-Z.
-_BLANK = b" \t\r\x1a"
-_BLANK_OR_OPENING = frozenset(_BLANK + b"\v\f[{")
-_ALL_BUT_BRACES = bytes(set(range(256)) - set(b"{}[\n"))
+# Only positions matter, so objects and numbers are not built. Unlike msgspec, this accepts the NaN that Python writes.
+_parse = json.JSONDecoder(parse_int=len, parse_float=len, object_pairs_hook=len).raw_decode
 
 
-def records_of_file(chunks: Iterator[tuple[list[bytes], int]], file: str, checks: LineChecks) -> Iterator[Chunk]:
-    """Skip blank lines, and join the lines of indented JSON."""
-    keeps_blank = checks.keeps_blank
-    chunks = _with_next_line(chunks)
-    count = skipped = first_skipped = 0
-    is_json: bool | None = None  # the first line that is neither blank nor a comment decides
-    has_comment = False
-    blanks: list[bytes] = []
-    for lines, size in chunks:
-        if is_json is not None and not blanks and _are_records(lines, is_json=is_json):
-            count += len(lines)
-            yield lines, size
-            continue
-        found: list[bytes | None] = []
-        for index, line in enumerate(lines):
-            text = line.strip(_BLANK)
-            if not text and not keeps_blank and len(blanks) < BLANK_END_LINES_MAX:
-                blanks.append(line)
-                continue
-            may_continue = is_json is None or (is_json and text in (b"[", b"{"))
-            if is_json is None and text.startswith(_COMMENTS):
-                has_comment = True
-            elif is_json is None:
-                is_json = json_line_count([line]) == 1 and not _LOG_LINE.match(text)
-            is_list = may_continue and checks.needs_objects and json_line_count([line]) == 1 and text.startswith(b"[")
-            if is_list or (may_continue and checks.joins_json and json_line_count(lines[index:]) > 1):
-                if not has_comment:
-                    yield [*found, *[None] * len(blanks)], size
-                    yield from _indented_json(chain([(lines[index:], 0)], chunks), file, count + index, checks)
-                    return
-                checks.doubt(count + index + 1, f"remove the comments, or else {ONE_LINE_EACH}")
-            if blanks:
-                found += [None] * len(blanks) if is_json else blanks
-                if is_json:
-                    skipped += len(blanks)
-                    first_skipped = first_skipped or count + index - len(blanks) + 1
-                blanks = []
-            # Concatenated files can have a byte order mark in any line.
-            found.append(line.removeprefix(codecs.BOM_UTF8) if is_json else line)
-        count += len(lines)
-        yield found, size
-    if skipped or blanks:
-        place = f"{file}, line {first_skipped or count - len(blanks) + 1}"
-        checks.warn(checks.with_escape(f"{place}: skipped {count_text(skipped + len(blanks), 'blank line')}"))
+class _Object(msgspec.Struct, gc=False):
+    pass
 
 
-def _are_records(lines: list[bytes], *, is_json: bool) -> bool:
-    """A quick check whether each of these lines is a record as it is. False proves nothing."""
-    if not is_json:
-        return bool(lines and lines[-1].strip(_BLANK))
-    return _BLANK_OR_OPENING.isdisjoint(_last_bytes(lines)) and max(lines, default=b"") < codecs.BOM_UTF8
+_check_any, _check_object = msgspec.json.Decoder(msgspec.Raw).decode, msgspec.json.Decoder(_Object).decode
 
 
-def _last_bytes(lines: Sequence[bytes | None]) -> set[int]:
-    """The bytes with which the lines end. An empty line counts as a space."""
-    ends = set(map(itemgetter(-1), filter(None, lines)))
-    return ends if all(lines) else ends | {_BLANK[0]}
+class ShortLists(Enum):
+    """When a list on one line stands for its items. A list on several lines always does."""
+
+    NEVER = auto()
+    IF_ALONE = auto()
+    ALWAYS = auto()
 
 
-def _with_next_line(chunks: Iterator[tuple[list[bytes], int]]) -> Iterator[tuple[list[bytes], int]]:
-    """Move the last line of a chunk to the next one, if only the line after it can show that its JSON continues."""
-    held: list[bytes] = []
-    for lines, size in chunks:
-        last = lines[-1].strip()
-        is_open = not held and last.startswith((b"[", b"{")) and last.endswith((b",", b"[", b"{"))
-        yield lines[:-1] if is_open else held + lines, size
-        held = lines[-1:] if is_open else []
-    if held:
-        yield held, 0
+class JsonDocuments:
+    """Reads one input. A list is one value unless it has more levels than `list_depth`, which a schema gives.
 
+    With `keeps_blank`, an empty line between documents is an empty record."""
 
-def refusing_indented_start(chunks: Iterator[tuple[list[bytes], int]], checks: LineChecks) -> Iterator[Chunk]:
-    """Later lines are not checked: a log that is followed can have anything in it, and must not stop."""
-    for lines, size in islice(chunks, 1):
-        if checks.joins_json and json_line_count(lines) > 1:
-            checks.doubt(1, f"the JSON takes several lines, but {ONE_LINE_EACH}")
-        yield lines, size
-    yield from chunks
+    def __init__(self, short_lists: ShortLists, list_depth: int, *, keeps_blank: bool) -> None:
+        self._short_lists = short_lists
+        self._deeper_list = re.compile(r"\[\s*" * (list_depth + 1))
+        self._keeps_blank = keeps_blank
+        # What is read but not parsed, and where that begins in the input.
+        self._rest = bytearray()
+        self._line, self._column = 1, 0
+        self._last_number = 0
 
+    def read(self, chunks: Chunks, limit: Callable[[], LineLimit]) -> Iterator[Lines]:
+        """Yields documents as soon as they are complete. Raises InvalidLine after those before a mistake."""
+        tried_bytes = 0
+        for data, read_bytes in chain(chunks, [(b"", -1)]):
+            is_last = read_bytes < 0
+            self._rest += b"\n" if is_last and self._rest and not self._rest.endswith(b"\n") else data
+            # Each try begins at the start of the document, so a large one is not tried after each chunk.
+            may_end = is_last or data.rstrip().endswith((b"]", b"}"))
+            if may_end or not USUAL_LINE_BYTES_MAX < len(self._rest) < min(2 * tried_bytes, DOCUMENT_BYTES_MAX):
+                if usual := self._usual_lines(max(0, read_bytes)):
+                    yield usual
+                elif self._rest:
+                    yield from self._blocks(max(0, read_bytes), is_last=is_last)
+                tried_bytes = len(self._rest)
+            if len(self._rest) > DOCUMENT_BYTES_MAX and len(self._rest) > limit().bytes_max:
+                raise WrongFormat(self._line, f"above {DOCUMENT_BYTES_MAX >> 20} MiB, {ONE_LINE_EACH}")
 
-def refusing_list(chunks: Iterator[Chunk], checks: LineChecks) -> Iterator[Chunk]:
-    """Pass the chunks on, unless their only record is a list of objects. With indentation, it would be its items."""
-    held: list[Chunk] = []
-    records: list[tuple[int, bytes]] = []
-    count = 0
-    for lines, size in chunks:
-        records += islice(((number, line) for number, line in enumerate(lines, count + 1) if line), 2)
-        count += len(lines)
-        if not records:
-            yield lines, size
-            continue
-        held.append((lines, size))
-        if len(records) > 1 or not _LIST_OF_OBJECTS.match(records[0][1]):
-            break
-    else:
-        if records:
-            checks.doubt(records[0][0], f"the whole list would be one record, but {ONE_LINE_EACH}")
-    yield from chain(held, chunks)
-
-
-def refusing_fragments(chunks: Iterator[Chunk], file: str, checks: LineChecks) -> Iterator[Chunk]:
-    """Pass the chunks on, up to one in which the lines of a value of JSON would become separate records."""
-    count, last = 0, b""
-    is_json = file.lower().endswith(_JSON_SUFFIXES) and not checks.is_decoded
-    for lines, size in chunks:
-        ends = _last_bytes(lines)
-        may_open = last in (b"[", b"{") or not ends.isdisjoint(b"[{")
-        text = b"\n".join([last, *[line or b"" for line in lines]]) if may_open else b""
-        if found := _JSON_FRAGMENT.search(text):
-            reason = "each line of the indented JSON would be a record. To keep it whole, remove the text around it"
-            checks.doubt(count + text.count(b"\n", 0, found.start()), reason)
-        elif is_json and (first := _first_unfinished(lines, ends)):
-            checks.doubt(count + lines.index(first) + 1, UNFINISHED)
-        yield lines, size
-        if lines:
-            count, last = count + len(lines), (lines[-1] or b"")[-1:].strip()
-
-
-def _first_unfinished(lines: Sequence[bytes | None], last_bytes: set[int]) -> bytes | None:
-    if last_bytes == set(b"}"):
-        outlines = set(b"\n".join(filter(None, lines)).translate(None, _ALL_BUT_BRACES).split(b"\n"))
-        if all(each.startswith(b"{") and each.count(b"{") == each.count(b"}") for each in outlines):
+    def _usual_lines(self, read_bytes: int) -> Lines | None:
+        """Fast path of `_blocks`. None unless each complete line is one document."""
+        text = bytes(self._rest)
+        if self._column or (b"\r" in text and b"\r" in (text := text.replace(b"\r\n", b"\n"))[:-1]):
             return None
-    return next(filter(is_unfinished_json, lines), None)
+        lines = text.split(b"\n")
+        rest = lines.pop()
+        if not lines or not are_documents(lines, _check_object if self._splits_short_list() else _check_any):
+            return None
+        block = Lines.after(max(self._line - 1, self._last_number), lines, read_bytes)
+        self._rest, self._line, self._last_number = bytearray(rest), self._line + len(lines), block.last_number
+        return block
+
+    def _splits_short_list(self) -> bool:
+        """Whether a list on one line may stand for its items, if it comes next."""
+        return self._short_lists is ShortLists.ALWAYS or (
+            self._short_lists is ShortLists.IF_ALONE and not self._last_number
+        )
+
+    def _blocks(self, read_bytes: int, *, is_last: bool) -> Iterator[Lines]:
+        numbers: list[int] = []
+        texts: list[bytes] = []
+        try:
+            for line, text in self._documents(self._rest.decode("latin-1"), is_last=is_last):
+                self._last_number = max(line, self._last_number + 1)
+                numbers.append(self._last_number)
+                texts.append(text.encode("latin-1"))
+                if len(texts) == BLOCK_LINES_MAX:
+                    yield Lines(numbers, texts, self._last_number)
+                    numbers, texts = [], []
+        except WrongFormat:
+            yield Lines(numbers, texts, self._last_number)
+            raise
+        yield Lines(numbers, texts, self._last_number, read_bytes)
+
+    def _documents(self, text: str, *, is_last: bool) -> Iterator[tuple[int, str]]:
+        """Yields each record with its line, up to the first one that further input could still change."""
+        position = 0
+        while (start := _end_of(_GAP, text, position)) < len(text):
+            if text[start] == "\n":
+                if self._keeps_blank and not self._column and text[position:start] in ("", "\r"):
+                    yield self._line, ""
+                position, self._line, self._column = start + 1, self._line + 1, 0
+                continue
+            end = self._end_of_document(text, position, start, is_last=is_last)
+            if end is None or (following := _end_of(_SPACES, text, end)) == len(text):
+                break
+            document = text[start:end]
+            is_short, is_list = "\n" not in document and "\r" not in document, bool(self._deeper_list.match(document))
+            if is_list and is_short and self._short_lists is not ShortLists.ALWAYS:
+                is_list = self._splits_short_list() and _end_of(_GAPS, text, end) == len(text)
+                if is_list and not is_last:  # another document may follow
+                    break
+            if is_list:
+                yield from _items(document, self._line)
+            elif is_short and not self._column and text[following] == "\n":
+                line = text[position:following].removeprefix(_MARK).removesuffix("\r")
+                yield self._line, line if line.strip(" \t") == document else document
+            else:
+                yield self._line, _INDENTATION.sub("", document)
+            self._line, self._column = self._place(text, position, end)
+            position = end
+        del self._rest[:position]
+
+    def _end_of_document(self, text: str, position: int, start: int, *, is_last: bool) -> int | None:
+        """None if the text ends too early to tell. No token of JSON has a line break, so a whole line always tells."""
+        try:
+            end = _parse(text, start)[1]
+            if text[start] not in "[{" and text[end : end + 1] not in " \t\r\n":  # as in 2026-01-31
+                raise json.JSONDecodeError("Extra data", text, end)
+        except RecursionError:
+            raise WrongFormat(self._line, "the JSON is nested too deeply") from None
+        except json.JSONDecodeError as error:
+            if not is_last and text.find("\n", error.pos) < 0:
+                return None
+            if text[error.pos : error.pos + 1] in "\r\n" and not text.count("\n", start, error.pos):
+                raise WrongFormat(self._line, "the JSON does not end") from None
+            line, column = self._place(text, position, error.pos)
+            mistake = f"is not valid: {error.msg.removesuffix(' at')} at line {line}, column {column + 1}"
+            raise WrongFormat(self._line, f"the JSON {mistake if error.pos < len(text) else 'does not end'}") from None
+        return end
+
+    def _place(self, text: str, position: int, end: int) -> tuple[int, int]:
+        """The line and the column of `end`. `position` is where the unparsed text begins."""
+        if count := text.count("\n", position, end):
+            return self._line + count, end - text.rfind("\n", position, end) - 1
+        return self._line, self._column + end - position
 
 
-def is_unfinished_json(line: bytes | None) -> bool:
-    """Whether the line begins an object or a list, and leaves it open. A bracket alone need not be JSON."""
-    text = (line or b"").strip()
-    opening = text[:1]
-    closing = _CLOSING_BRACKETS.get(opening)
-    if closing is None or text == opening or (text.endswith(closing) and text.count(opening) == text.count(closing)):
+def _end_of(pattern: re.Pattern[str], text: str, position: int) -> int:
+    found = pattern.match(text, position)
+    return found.end() if found else position
+
+
+def _items(valid_list: str, line: int) -> Iterator[tuple[int, str]]:
+    counted, end = 0, 1
+    while (start := _end_of(_GAPS, valid_list, end)) < len(valid_list) - 1:
+        line, counted, end = line + valid_list.count("\n", counted, start), start, _parse(valid_list, start)[1]
+        yield line, _INDENTATION.sub("", valid_list[start:end])
+
+
+def are_documents(texts: Iterable[bytes], check: Callable[[bytes], object] = _check_any) -> bool:
+    """A quick proof that each text is one document. False proves nothing."""
+    try:
+        deque(map(check, texts), maxlen=0)
+    except NOT_DECODED:
         return False
-    outside = _JSON_STRING.sub(b"", text)
-    return outside.count(opening) > outside.count(closing)
+    return True
 
 
-def json_line_count(lines: list[bytes]) -> int:
-    """The number of lines of the JSON object or list at the start of `lines`. 0 if they begin with neither."""
-    if not lines[0].lstrip().startswith((b"[", b"{")):
-        return 0
-    text = b"\n".join(lines).decode(errors="replace").strip()
+def json_end(line: bytes) -> int:
+    """The length of the JSON at the start of a line. 0 if there is none, and -1 if it is only unfinished."""
     try:
-        return text.count("\n", 0, json.JSONDecoder(object_pairs_hook=len).raw_decode(text)[1]) + 1
+        return _parse(line.decode("latin-1"))[1]
     except json.JSONDecodeError as error:
-        # The value may end in the next chunk, or have comments or a comma too many.
-        is_indented = re.match(r"[\[{]+\s*\n[ \t]", text) is not None
-        is_cut = "\n" in text and error.pos == len(text) and lines[0].rstrip().endswith((b",", b"[", b"{"))
-        return len(lines) + 1 if is_indented or is_cut or error.lineno >= JSON_LINES_MIN else 0
-    except (ValueError, RecursionError):  # too many digits or levels for Python
+        return -1 if error.pos == len(line) else 0
+    except RecursionError:
         return 0
-
-
-def _indented_json(
-    chunks: Iterator[tuple[list[bytes], int]], file: str, lines_before: int, checks: LineChecks
-) -> Iterator[Chunk]:
-    """The rest of a file as values of JSON. Raises InvalidRecord before the first if one of them is invalid."""
-    parts, length, size = [], 0, 0
-    for lines, read_bytes in chunks:
-        # Latin-1 keeps all bytes, whatever their encoding.
-        parts.append(b"".join([line.removeprefix(codecs.BOM_UTF8) + b"\n" for line in lines]).decode("latin-1"))
-        length, size = length + len(parts[-1]), size + read_bytes
-        if length > INDENTED_BYTES_MAX:
-            raise InvalidRecord(checks.with_escape(f"above {INDENTED_BYTES_MAX >> 20} MiB, {ONE_LINE_EACH}"))
-    text = "".join(parts)
-    parts.clear()
-    try:
-        count = sum(1 for _ in _record_spans(text, checks))
-    except (json.JSONDecodeError, RecursionError) as error:
-        line = lines_before + getattr(error, "lineno", 1)
-        reason = f"each record needs a line of its own, or valid JSON, but that has a mistake in line {line}"
-        raise InvalidRecord(checks.with_escape(reason)) from None
-    if not checks.needs_objects:
-        finding = f"the indented JSON became {count_text(count, 'record')}"
-        checks.warn(checks.with_escape(f"{file}, line {lines_before + 1}: {finding}"))
-    records = _unindented(text, checks)
-    while some := list(islice(records, INDENTED_CHUNK_LINES)):
-        yield some, 0
-    yield [], size
-
-
-def _unindented(text: str, checks: LineChecks) -> Iterator[bytes | None]:
-    """Each value in the place of its first line. Only the indentation is removed, so numbers keep their digits.
-
-    If values share a line, the later ones take the next places, so that `--skip-lines` can continue after any."""
-    free_places = counted = 0
-    for start, end in _record_spans(text, checks):
-        free_places, counted = free_places + text.count("\n", counted, start), start
-        yield from repeat(None, free_places)
-        yield _INDENTATION.sub("", text[start:end]).encode("latin-1")
-        free_places = min(free_places, 0) - 1
-
-
-def _record_spans(text: str, checks: LineChecks) -> Iterator[tuple[int, int]]:
-    """Where each value begins and ends. A list that takes several lines stands for its items.
-
-    It is one value if the schema expects a list of its depth."""
-    deeper_list = re.compile(r"\[\s*" * (1 if checks.needs_objects else checks.list_depth + 1))
-    for start, end in _json_spans(text, 0, len(text)):
-        is_list = deeper_list.match(text, start) and (checks.needs_objects or _INDENTATION.search(text, start, end))
-        yield from _json_spans(text, start + 1, end - 1) if is_list else [(start, end)]
-
-
-def _json_spans(text: str, position: int, end: int) -> Iterator[tuple[int, int]]:
-    # Only the positions matter, so objects and numbers are not built.
-    decoder = json.JSONDecoder(parse_int=len, parse_float=len, object_pairs_hook=len)
-    while gap := _BEFORE_VALUE.match(text, position, end):
-        position = decoder.raw_decode(text, gap.end())[1]
-        yield gap.end(), position

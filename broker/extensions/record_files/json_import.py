@@ -9,14 +9,15 @@ from __future__ import annotations
 import base64
 import codecs
 import json
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
-from millstream.broker.extensions.record_files.json_documents import UNFINISHED, is_unfinished_json
+from millstream.broker.extensions.record_files.json_documents import ONE_LINE_EACH
 from millstream.broker.extensions.record_files.json_export import original_of, plain_field
 from millstream.broker.extensions.record_files.json_usual import usual_records, usual_timestamps
-from millstream.broker.extensions.record_files.line_checks import ONE_LINE_EACH, InvalidLine, Lines
+from millstream.broker.extensions.record_files.lines import Lines
 from millstream.broker.extensions.record_files.parsing import Encoders, Reporter, each_line
 from millstream.broker.schemas.values.framing import SIDES, Side, framed, schema_header, with_schema_header
 from millstream.broker.text.exact_json import json_problem, parse_json, read_number
@@ -87,6 +88,8 @@ class JsonParser:
                 raise InvalidRecord(ONE_LINE_EACH)
             if isinstance(fields, dict) and _is_of_kcat(fields):
                 fields = _from_kcat(fields)
+            elif isinstance(fields, dict) and _is_of_kafka_ui(fields):
+                fields = _from_kafka_ui(fields)
             if not isinstance(fields, dict) or not fields.keys() & {"value", "value_base64"}:
                 raise ValueError('it needs the field "value" or "value_base64"')
             if not fields.keys() <= _KNOWN_FIELDS:
@@ -104,11 +107,13 @@ class JsonParser:
 
 
 def is_exported(line: bytes) -> bool:
-    """Whether a line is a whole record from `consume --json`, `kcat -J` or the console's download."""
+    """Whether a line is a whole record from `consume --json`, `kcat -J`, Kafka UI or the console's download."""
     try:
-        fields = parse_json(line.decode("utf-8", "surrogateescape")) if b'"offset"' in line else None
+        fields = parse_json(line.decode("utf-8", "surrogateescape")) if b'ffset"' in line else None
     except ValueError:
         return False
+    if isinstance(fields, dict) and _is_of_kafka_ui(fields):
+        return True
     if not isinstance(fields, dict) or not fields.keys() >= {"topic", "partition", "offset"}:
         return False
     return _is_of_kcat(fields) or {"timestamp", "headers"} <= fields.keys() <= _KNOWN_FIELDS
@@ -135,6 +140,21 @@ def _from_kcat(fields: dict[str, Any]) -> dict[str, Any]:
         raise ValueError('beside "payload", "headers" must be a list such as ["source", "import"]')
     pairs = zip(headers[::2], headers[1::2], strict=True)
     return ours | {"headers": [{"key": name, **_with_raw_bytes("value", value)} for name, value in pairs]}
+
+
+def _is_of_kafka_ui(fields: dict[str, Any]) -> bool:
+    """Kafka UI saves a message with exactly these fields, in this order. It leaves out a null key or value."""
+    names = [name for name in fields if name not in ("Value", "Key")]
+    return names == ["Offset", "Partition", "Headers", "Timestamp"] and isinstance(fields["Headers"], dict)
+
+
+def _from_kafka_ui(fields: dict[str, Any]) -> dict[str, Any]:
+    time = datetime.fromisoformat(str(fields["Timestamp"]))
+    return {
+        **{name.lower(): fields.get(name) for name in ("Key", "Value", "Offset", "Partition")},
+        "headers": [{"key": name, "value": value} for name, value in fields["Headers"].items()],
+        "timestamp": round(time.replace(tzinfo=time.tzinfo or UTC).timestamp() * 1000),
+    }
 
 
 def _with_raw_bytes(name: str, value: Any) -> dict[str, Any]:
@@ -242,13 +262,8 @@ def _decode_base64(text: Any, name: str) -> bytes:
 
 
 def has_old_record(lines: Lines, retention: RetentionCheck) -> bool:
-    """Whether a JSON line may be older than the retention. It encodes no record.
-
-    Raises InvalidLine for a line whose JSON is unfinished, as at the end of a file that was cut."""
+    """Whether a JSON line may be older than the retention. It encodes no record."""
     usual = usual_timestamps(lines.texts)
-    for number, line in zip(lines.numbers, lines.texts, strict=True) if usual is None else ():
-        if is_unfinished_json(line):
-            raise InvalidLine(number, UNFINISHED)
     return any(map(retention.is_old, map(_timestamp_of, lines.texts) if usual is None else usual))
 
 

@@ -9,7 +9,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from millstream.broker.client.new_records import NewRecords
-from millstream.broker.extensions.record_files.line_checks import Lines
+from millstream.broker.extensions.record_files.lines import Lines
 from millstream.broker.text.exact_json import NOT_DECODED, keeps_all_names
 from millstream.broker.text.times import looks_like_seconds
 

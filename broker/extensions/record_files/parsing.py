@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
-from millstream.broker.extensions.record_files.line_checks import InvalidLine, Lines, raise_invalid
+from millstream.broker.extensions.record_files.lines import InvalidLine, Lines
 
 if TYPE_CHECKING:
     from millstream.broker.schemas.values.doubts import DoubtReport
@@ -30,11 +30,15 @@ class Encoders(NamedTuple):
     value: Encoder | None = None
 
     @property
-    def list_depth(self) -> int:
-        return self.value.list_depth if self.value else 0
+    def list_depth(self) -> int | None:
+        return self.value.list_depth if self.value else None
 
 
 NO_SCHEMAS = Encoders()
+
+
+def _raise(error: InvalidLine) -> None:
+    raise error
 
 
 @dataclass(slots=True)
@@ -47,7 +51,7 @@ class Reporter:
     `escape` tells the user how to accept a line of the second kind, and is None if the user has."""
 
     warn: Callable[[int, str], None] = lambda number, sentence: None
-    refuse: Callable[[InvalidLine], None] = raise_invalid
+    refuse: Callable[[InvalidLine], None] = _raise
     escape: str | None = "add --as-written"
     schema_advice: Mapping[Side, str] = field(default_factory=lambda: _SCHEMA_OPTIONS)
     number: int = 0

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import compress, repeat
+from itertools import repeat
 from typing import TYPE_CHECKING, NamedTuple
 
 from millstream.broker.client.new_records import NewRecords
 from millstream.broker.extensions.record_files.csv_rows import CSV_COLUMNS
-from millstream.broker.extensions.record_files.line_checks import InvalidLine, Lines
+from millstream.broker.extensions.record_files.json_documents import are_documents, json_end
+from millstream.broker.extensions.record_files.lines import InvalidLine, Lines
 from millstream.broker.extensions.record_files.parsing import Encoders, Reporter
 from millstream.broker.text.printing import unescaped
 
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from millstream.broker.schemas.values.encoding import Encoder
 
 _CSV_HEADING = ",".join(CSV_COLUMNS).encode()
+_JSON_STARTS = (b"{", b"[", b'"')
 
 Column = Sequence[bytes | None]
 
@@ -64,7 +66,7 @@ class ValueParser:
         return NewRecords(numbers, keys, values, [()] * len(numbers), nothing, nothing)
 
     def _check_export(self, number: int, line: bytes) -> None:
-        if b'"offset"' in line:
+        if b'"offset"' in line or b'"Offset"' in line:
             # Imported late: it loads a parser of JSON.
             from millstream.broker.extensions.record_files.json_import import is_exported
 
@@ -84,13 +86,14 @@ class ValueParser:
         if not lines.texts:
             return [], [], []
         keys, found, values = zip(*map(bytes.partition, lines.texts, repeat(separator)), strict=True)
-        if b"{" in (joined := b"".join(keys)) or b'"' in joined:
-            reason = (
-                "the key would end inside JSON or quotation marks, at the first separator: choose another separator"
-            )
-            for number, key in compress(zip(lines.numbers, keys, strict=True), found):
-                if _is_cut(key):
-                    self._reporter.doubt(number, reason)
+        joined = b"".join(keys)
+        if (
+            self._reporter.escape is not None
+            and any(each in joined for each in _JSON_STARTS)
+            and not are_documents(keys)
+        ):
+            parts = map(self._with_json_key, lines.numbers, lines.texts, repeat(separator))
+            keys, found, values = zip(*parts, strict=True)
         if all(found):
             return lines.numbers, keys, values
         rows = [
@@ -99,6 +102,19 @@ class ValueParser:
             if has_key or self._is_value(number, key)
         ]
         return [row[0] for row in rows], [row[1] for row in rows], [row[2] for row in rows]
+
+    def _with_json_key(self, number: int, line: bytes, separator: bytes) -> tuple[bytes, bytes, bytes]:
+        """Like `bytes.partition`, but a key that begins as JSON does not end inside that JSON."""
+        key, found, _ = parts = line.partition(separator)
+        if not found or not key.lstrip().startswith(_JSON_STARTS) or json_end(key.lstrip()) > 0:
+            return parts
+        if (length := json_end(text := line.lstrip())) > 0:
+            end = len(line) - len(text) + length
+            rest, found, value = line[end:].partition(separator)
+            return line[:end] + rest, found, value
+        if key.count(b"{") > key.count(b"}") or (key.startswith(b'"') and key.count(b'"') == 1):
+            self._reporter.doubt(number, "the key would end inside braces or quotation marks: choose another separator")
+        return parts
 
     def _is_value(self, number: int, line: bytes) -> bool:
         """Whether a line without a separator is a record, or is skipped."""
@@ -123,8 +139,3 @@ class ValueParser:
             except ValueError as error:
                 raise InvalidLine(number, str(error)) from None
         return encoded
-
-
-def _is_cut(key: bytes) -> bool:
-    """Whether a key begins with a brace or a quotation mark, and lacks the closing one."""
-    return key.startswith((b"{", b'"')) and (b"}" if key.startswith(b"{") else b'"') not in key[1:]

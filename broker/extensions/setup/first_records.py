@@ -60,8 +60,14 @@ class FirstRecords:
         written = self._written(plan, topic, records, state)
         missing = 0 if written is None else records.count - sum(written.values())
         plan.warnings += records.warnings
-        if missing:
+        if missing or written == {}:  # a file that is refused at its first line has no records
             records.check()
+        if missing and records.has_new_times:
+            plan.warnings.append(
+                f"{records.path}: the records get the current time, because theirs is older than the retention of "
+                f"{topic.name}. To keep their timestamps, set `retention.ms: -1`"
+            )
+        if missing:
             rest = "" if missing == records.count else "the last "
             change = Change("write", "records", topic.name, f"{rest}{count_text(missing, 'record')} of {records.path}")
             plan.add(change, partial(self._write, topic, topic.records, state, plan.partition_counts[topic.name]))

@@ -71,9 +71,6 @@ def checked_setup(config: BrokerConfig, *, metadata: MetadataImage | None, broke
         _check_topic(topic, config)
         if metadata is None or topic.name not in metadata.topics_by_name:
             _check_replicas(topic, in_force or config, brokers_max)
-            if metadata is not None and metadata.cluster_id:
-                # An operator may have deleted the topic, whose seed data has aged since. The plan checks a new topic.
-                topic = replace(topic, settings={**topic.settings, "retention.ms": Setting(topic.place, "-1")})
             warnings += _check_records(topic, in_force, subjects)
         else:
             _check_records(replace(topic, partitions=None), None, subjects)

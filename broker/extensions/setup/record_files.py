@@ -8,17 +8,15 @@ import time
 from array import array
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
 from dataclasses import dataclass
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.new_records import NewRecords
 from millstream.broker.client.producer import size_of
 from millstream.broker.extensions.record_files.exports import placing
-from millstream.broker.extensions.record_files.formats import InputFormat
-from millstream.broker.extensions.record_files.line_checks import InvalidLine, LineChecks, Lines
-from millstream.broker.extensions.record_files.lines import LineLimit, read_lines
+from millstream.broker.extensions.record_files.lines import InvalidLine, LineLimit, Lines, WrongFormat
 from millstream.broker.extensions.record_files.parsing import Encoders, Reporter, parsed, require_partitions
+from millstream.broker.extensions.record_files.readers import Layout, read_lines
 from millstream.broker.extensions.record_files.value_lines import ValueRules
 from millstream.broker.extensions.setup.description import AS_WRITTEN, Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.subjects import NO_ID
@@ -46,9 +44,10 @@ class FileSummary:
     """What a plan must know about the records of a file.
 
     `counts` has their number for each partition. `digest` is a hash of the lines and their partitions.
-    `refusal` is for the first record that the topic would refuse or delete, or that would be stored as a wrong value.
+    `refusal` is for the first record that the topic would refuse, or that would be stored as a wrong value.
     It only counts while records are missing, so that a node whose topic is filled still starts.
-    `batch_ends` has, by partition, the number of records after which `RetentionCheck` needs a batch to end."""
+    `batch_ends` has, by partition, the number of records after which `RetentionCheck` needs a batch to end.
+    `has_new_times` says that the records get the time of their writing, because retention would delete them at once."""
 
     path: str
     counts: Mapping[int, int]
@@ -56,6 +55,7 @@ class FileSummary:
     refusal: SetupError | None
     warnings: Sequence[str]
     batch_ends: Mapping[int, int]
+    has_new_times: bool
 
     @property
     def count(self) -> int:
@@ -124,6 +124,23 @@ def read_records(
     """Read a file for a topic with these partitions and settings. Only `into` keeps its records.
 
     They go to the partitions that `millstream produce` would choose. Raises SetupError."""
+    try:
+        return _summary(file, encoders, partitions, settings, into, has_new_times=False)
+    except TooOld:
+        if into is not None:
+            into.clear()
+        return _summary(file, encoders, partitions, settings, into, has_new_times=True)
+
+
+def _summary(
+    file: RecordsFile,
+    encoders: Encoders,
+    partitions: int,
+    settings: Settings,
+    into: defaultdict[int, PackedRecords] | None,
+    *,
+    has_new_times: bool,
+) -> FileSummary:
     counts: Counter[int] = Counter()
     digest = hashlib.sha256()
     now_ms, size_bytes = time.time_ns() // 1_000_000, 0
@@ -138,13 +155,6 @@ def read_records(
     def refuse(error: InvalidLine) -> None:
         wrong[:] = [min([*wrong, error], key=lambda each: each.number)]
 
-    @contextmanager
-    def refusing_old() -> Iterator[None]:
-        try:
-            yield
-        except TooOld as error:
-            refuse(InvalidLine(error.number, str(error)))
-
     for lines, records in _parsed(file, encoders, partitions, warnings.append, refuse, note, is_compacted(settings)):
         placed = []
         texts = dict(zip(lines.numbers, lines.texts, strict=True))
@@ -153,7 +163,7 @@ def read_records(
                 partition = Partitioner.JAVA.partition_of(key, partitions)
             elif partition is None:
                 partition = size_bytes // PARTITION_RUN_BYTES % partitions
-            record = Record(0, now_ms if timestamp is None else timestamp, key, value, list(headers))
+            record = Record(0, now_ms if timestamp is None or has_new_times else timestamp, key, value, list(headers))
             if not (wrong and wrong[0].number <= number) and (problem := rules.problem(record)):
                 refuse(InvalidLine(number, problem))
             if into is not None:
@@ -162,15 +172,14 @@ def read_records(
             placed.append(partition)
             digest.update(b"%d %b\n" % (partition, texts[number]))
             size_bytes += len(texts[number])
-        with refusing_old():
+        if not has_new_times:
             retention.add(records._replace(partitions=placed))
         while retention.batch_ends:
             number, index = retention.batch_ends.pop()
             batch_ends[index] = counts[index] - placed[records.numbers.index(number) + 1 :].count(index)
-    with refusing_old():
-        retention.end()
+    retention.end()
     refusal = file.refusal or (SetupError(Place(file.path, wrong[0].number), str(wrong[0])) if wrong else None)
-    return FileSummary(file.path, counts, digest.digest(), refusal, warnings, batch_ends)
+    return FileSummary(file.path, counts, digest.digest(), refusal, warnings, batch_ends, has_new_times)
 
 
 def check_lines(file: RecordsFile, encoders: Encoders, partitions: int) -> list[str]:
@@ -197,13 +206,10 @@ def _parsed(
     )
     placement = Placement(partitions, Wish(file.partitioner, file.is_as_written, note, is_compacted=compacts))
     parse = placing(file.format.parser(reporter, encoders, ValueRules(file.key_separator)), placement)
-    is_json, has_schema = file.format is InputFormat.JSON, encoders.value is not None
-    checks = LineChecks(
-        _ESCAPE, warn, has_schema=has_schema, list_depth=encoders.list_depth, needs_objects=is_json, refuse=refuse
-    )
+    layout = Layout(_ESCAPE, warn, file.format.content(file.key_separator), list_depth=encoders.list_depth)
     count = size_bytes = 0
     try:
-        for lines in read_lines(file.path, checks if escape else None, lambda: LineLimit(FILE_BYTES_MAX)):
+        for lines in read_lines(file.path, layout if escape else None, lambda: LineLimit(FILE_BYTES_MAX)):
             size_bytes += sum(map(len, lines.texts)) + len(lines.texts)
             if size_bytes > FILE_BYTES_MAX:
                 raise ClientError(f"{file.path} is larger than {FILE_BYTES_MAX >> 20} MiB: use `millstream produce`")
@@ -212,6 +218,8 @@ def _parsed(
                     raise ClientError(f"{file.path} has more than {RECORDS_MAX:,} records: use `millstream produce`")
                 require_partitions(records, partitions)
                 yield valid, records
+    except WrongFormat as error:
+        refuse(error)
     except InvalidLine as error:
         raise SetupError(Place(file.path, error.number), str(error).replace(f"schema {NO_ID}:", "schema:")) from None
     except ClientError as error:

@@ -20,9 +20,9 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.extensions.record_files.line_checks import InvalidLine, LineChecks
-from millstream.broker.extensions.record_files.lines import LineLimit
-from millstream.broker.extensions.record_files.lines import read_lines as read_blocks
+from millstream.broker.extensions.record_files.lines import InvalidLine, LineLimit
+from millstream.broker.extensions.record_files.readers import Layout
+from millstream.broker.extensions.record_files.readers import read_lines as read_blocks
 from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.events import EVENT_BYTES, make_event
 from millstream.protocol.records import (
@@ -115,9 +115,9 @@ def read_lines(path: str, is_as_written: bool = False) -> list[bytes]:
     lines: list[bytes] = []
     size_bytes = 0
     # Warnings would be repeated by each process, and concern single values, which do not change a measurement.
-    checks = None if is_as_written else LineChecks("add --as-written", warn=lambda warning: None)
+    layout = None if is_as_written else Layout("add --as-written", warn=lambda warning: None)
     try:
-        blocks = read_blocks(path, checks, lambda: LineLimit(FILE_BYTES_MAX))
+        blocks = read_blocks(path, layout, lambda: LineLimit(FILE_BYTES_MAX))
         for line in (text for block in blocks for text in block.texts):
             size_bytes += len(line) + 1
             if size_bytes > FILE_BYTES_MAX or len(lines) == LINES_MAX:

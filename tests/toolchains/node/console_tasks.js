@@ -262,7 +262,7 @@ const tasks = {
     await press(page, "Send all");
     await page.waitForURL(`**/${topic}#messages`);
     await see("from a file");
-    await page.locator("#messages > .fine + .notice", { hasText: "a quoted cell has a line break" }).waitFor();
+    await page.locator("#messages > .fine", { hasText: "Sent 2 messages" }).waitFor();
   },
   async "send binary data"() {
     await open(topic, "/send");

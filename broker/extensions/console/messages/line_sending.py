@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import codecs
 import marshal
 import shlex
 import zlib
@@ -25,9 +26,9 @@ from millstream.broker.extensions.console.rendering.layout import action, check_
 from millstream.broker.extensions.record_files.exports import origin_of
 from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.extensions.record_files.json_import import is_exported
-from millstream.broker.extensions.record_files.line_checks import InvalidLine, LineChecks, Lines
-from millstream.broker.extensions.record_files.lines import lines_of
+from millstream.broker.extensions.record_files.lines import InvalidLine, Lines
 from millstream.broker.extensions.record_files.parsing import Encoders, Parser, Reporter, parsed, require_partitions
+from millstream.broker.extensions.record_files.readers import Layout, lines_of
 from millstream.broker.extensions.record_files.value_lines import ValueRules
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
@@ -212,16 +213,11 @@ def _lines(text: bytes, form: Mapping[str, str], encoders: Encoders, warn: Warn)
     """The lines that are messages. Raises HttpError."""
     if is_checked(form, "as_written"):
         return _Packed(Lines, lines_of(text, "", None))
-    checks = LineChecks(
-        _ESCAPE,
-        warn,
-        keeps_blank=not text.lstrip().startswith((b"[", b"{")),
-        has_schema=encoders.value is not None,
-        list_depth=encoders.list_depth,
-        needs_objects=form.get("format") == InputFormat.JSON,
-    )
+    content = InputFormat(form.get("format") or InputFormat.VALUE).content(form.get("key_separator") or None)
+    keeps_blank = not text.removeprefix(codecs.BOM_UTF8).lstrip().startswith((b"[", b"{"))
+    layout = Layout(_ESCAPE, warn, content, keeps_blank, encoders.list_depth)
     with _naming_the_line():
-        blocks = lines_of(text, form.get("file_name") or "the text", checks)
+        blocks = lines_of(text, form.get("file_name") or "the text", layout)
         return _Packed(Lines, (block.where(block.texts) for block in blocks))
 
 

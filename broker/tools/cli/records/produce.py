@@ -6,7 +6,7 @@ import errno
 import os
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
 from typing import Annotated
@@ -18,9 +18,9 @@ from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.extensions.record_files.exports import placing
 from millstream.broker.extensions.record_files.formats import InputFormat
-from millstream.broker.extensions.record_files.line_checks import LineChecks
 from millstream.broker.extensions.record_files.lines import LineLimit
 from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS, Encoders, Parser, Reporter, each_line, parsed
+from millstream.broker.extensions.record_files.readers import Content, Layout
 from millstream.broker.extensions.record_files.value_lines import ValueRules
 from millstream.broker.operations.imports import Import, Wish
 from millstream.broker.operations.old_records import RetentionCheck
@@ -226,7 +226,11 @@ def produce(
             )
         properties = Properties(dict(parse_pairs(console_properties, option="--reader-property")))
         parse = partial(each_line, ConsoleReader(properties))
-    checks = None if as_written else _line_checks(format, encoders, tombstones=tombstones, like_kcat=like_kcat)
+    content = Content.KEYS_AND_VALUES if console_properties else format.content(key_separator)
+    if is_other_tool and format is not InputFormat.JSON:
+        content = Content.LINES
+    keeps_blank = tombstones or (encoders.value is not None and encoders.value.is_for_text)
+    layout = None if as_written else Layout(AS_WRITTEN, warn, content, keeps_blank, encoders.list_depth)
     started_s = time.monotonic()
     with needing(client, "WRITE", topic, ["--producer", "--topic", topic]):
         _require_topic(client, topic)
@@ -241,7 +245,7 @@ def produce(
         if partition is None:
             parse = placing(parse, producer.placement, CHOOSE_PARTITION)
         retention = producer.retention if format is InputFormat.JSON and not accept_loss else None
-        source = Source(file, value_file or [], checks, partial(_line_limit, client, topic, compression), skip_lines)
+        source = Source(file, value_file or [], layout, partial(_line_limit, client, topic, compression), skip_lines)
         _import(
             source, with_headers(parse, headers) if headers else parse, producer, retention, has_trial=not is_other_tool
         )
@@ -261,9 +265,8 @@ def _import(
 ) -> None:
     keep_freed_memory()
     writer = LineImport(producer)
-    if has_trial and source.file is not None and os.path.isfile(source.file):
+    if has_trial and source.is_regular_file():
         writer.check(source.trial(parse, retention))
-        source = source.after_trial()
     blocks = (each for lines in source.blocks(before_wait=writer.flush) for each in parsed(lines, parse))
     with progress_bar("Producing", total=os.path.getsize(source.file) if source.file else None) as advance:
         writer.write(blocks if retention is None else within_retention(blocks, retention), advance)
@@ -278,21 +281,6 @@ def _warning_once() -> Callable[[int, str], None]:
             warn(f"{sentence} (first in line {number})")
 
     return warn_once
-
-
-def _line_checks(format: InputFormat, encoders: Encoders, *, tombstones: bool, like_kcat: bool) -> LineChecks:
-    checks = LineChecks(
-        AS_WRITTEN,
-        warn,
-        keeps_blank=tombstones or (encoders.value is not None and encoders.value.is_for_text),
-        has_schema=encoders.value is not None,
-        list_depth=encoders.list_depth,
-        joins_json=not like_kcat,
-        needs_objects=format is InputFormat.JSON,
-    )
-    if like_kcat or current_tool():  # these tools write every line
-        return replace(checks, refuse=lambda error: warn(f"line {error.number}: {error}"))
-    return checks
 
 
 def _header(text: str) -> tuple[str, bytes]:

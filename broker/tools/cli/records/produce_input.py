@@ -2,61 +2,87 @@
 
 from __future__ import annotations
 
+import os
 import re
+import stat
+import sys
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from contextlib import contextmanager
+from dataclasses import dataclass
 
 import typer
 
 from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
-from millstream.broker.extensions.record_files.line_checks import InvalidLine, LineChecks, Lines
-from millstream.broker.extensions.record_files.lines import LINE_BYTES_MAX, LineLimit, UnreadableLine, read_lines
+from millstream.broker.extensions.record_files.lines import LINE_BYTES_MAX, InvalidLine, LineLimit, Lines
 from millstream.broker.extensions.record_files.parsing import Parser, parsed
+from millstream.broker.extensions.record_files.readers import Layout, read_lines, trial_lines
 from millstream.broker.operations.old_records import RetentionCheck, TooOld
 from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.protocol.records import Header
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Source:
     """The lines of a `file` or of standard input, or else `value_files`, without the first `skip` lines."""
 
     file: str | None
     value_files: Sequence[str]
-    checks: LineChecks | None
+    layout: Layout | None
     limit: Callable[[], LineLimit]
     skip: int
 
     def blocks(self, before_wait: Callable[[], None]) -> Iterator[Lines]:
         if self.value_files:
-            return self._skipping(_whole_files(self.value_files, self.limit()))
-        return self._skipping(read_lines(self.file, self.checks, self.limit, before_wait))
+            return map(self._without_skipped, _whole_files(self.value_files, self.limit()))
+        return map(self._without_skipped, read_lines(self.file, self.layout, self.limit, before_wait))
+
+    def is_regular_file(self) -> bool:
+        """Whether the input can be read twice. Standard input can, if the shell has opened a file for it."""
+        try:
+            mode = os.stat(sys.stdin.fileno() if self.file is None else self.file).st_mode
+        except OSError:  # `blocks` reports it
+            return False
+        return stat.S_ISREG(mode) and not self.value_files
 
     def trial(self, parse: Parser, retention: RetentionCheck | None) -> Iterator[Lines]:
         """Read a regular file in advance, without warnings. `retention` is for lines of JSON.
 
         Only a file with old records is parsed in advance, because their partitions decide whether they stay."""
-        is_decoded, has_old = retention is not None, False
-        checks = self.checks and replace(self.checks, warn=lambda sentence: None, warns=False, is_decoded=is_decoded)
-        for lines in self._skipping(read_lines(self.file, checks, self.limit)):
-            if retention is not None:
-                from millstream.broker.extensions.record_files.json_import import has_old_record
+        has_old, are_verbatim = False, set()
+        with self._rewinding():
+            for lines in self._trial_lines(retention):
+                are_verbatim.add(lines.is_verbatim)
+                if retention is not None and not has_old:
+                    from millstream.broker.extensions.record_files.json_import import has_old_record
 
-                has_old |= has_old_record(lines, retention)
-            yield lines
+                    has_old = has_old_record(self._without_skipped(lines), retention)
+                yield lines
+        if are_verbatim == {True}:
+            self.layout = None  # each line is a record, so its JSON or CSV is not parsed again
         if retention is not None and has_old:
-            again = replace(self, checks=checks).after_trial().blocks(before_wait=lambda: None)
-            blocks = within_retention((each for lines in again for each in parsed(lines, parse)), retention)
-            yield from (lines for lines, _ in blocks)
+            with self._rewinding():
+                again = map(self._without_skipped, self._trial_lines(retention))
+                blocks = within_retention((each for lines in again for each in parsed(lines, parse)), retention)
+                yield from (lines for lines, _ in blocks)
 
-    def after_trial(self) -> Source:
-        return replace(self, checks=self.checks and replace(self.checks, refuses=False))
+    def _trial_lines(self, retention: RetentionCheck | None) -> Iterator[Lines]:
+        if self.layout is not None:
+            return trial_lines(self.file, self.layout, self.limit)
+        return iter(()) if retention is None else read_lines(self.file, None, self.limit)
 
-    def _skipping(self, blocks: Iterator[Lines]) -> Iterator[Lines]:
-        for lines in blocks:
-            is_early = lines.numbers and lines.numbers[0] <= self.skip
-            yield lines.where([number > self.skip for number in lines.numbers]) if is_early else lines
+    @contextmanager
+    def _rewinding(self) -> Iterator[None]:
+        position = os.lseek(sys.stdin.fileno(), 0, os.SEEK_CUR) if self.file is None else None
+        try:
+            yield
+        finally:
+            if position is not None:
+                os.lseek(sys.stdin.fileno(), position, os.SEEK_SET)
+
+    def _without_skipped(self, lines: Lines) -> Lines:
+        is_early = lines.numbers and lines.numbers[0] <= self.skip
+        return lines.where([number > self.skip for number in lines.numbers]) if is_early else lines
 
 
 def with_headers(parse: Parser, headers: Sequence[Header]) -> Parser:
@@ -126,8 +152,5 @@ def _whole_files(files: Sequence[str], limit: LineLimit) -> Iterator[Lines]:
     for number, name in enumerate(files, 1):
         with open(name, "rb") as file:
             content = file.read(limit.bytes_max + 1)
-        try:
-            limit.check(name, len(content))
-        except InvalidRecord as error:
-            raise UnreadableLine(number, str(error)) from None
+        limit.check(number, len(content), name)
         yield Lines([number], [content], number, len(content))

@@ -16,32 +16,32 @@ from millstream.protocol.partitioner import partition_of
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("form", "values", "warning"),
+    ("form", "values"),
     [
-        ({"lines": '\n[\r\n  {\n    "a": 1.10\n  }, {"b": 2}\n]'}, [b'{"a": 1.10}', b'{"b": 2}'], "became 2 records"),
-        ({"lines": '{\n  "a": 1\n}\n{\n  "a": 2\n}'}, [b'{"a": 1}', b'{"a": 2}'], "became 2 records"),
-        ({"lines": "[\n\n 1]", "as_written": "true"}, [b"[", b"", b" 1]"], ""),
-        ({"lines": '\ufeff1,"a\nb"\n2,c', "file_name": "a.csv"}, [b'1,"a\nb"', b"2,c"], "has a line break"),
-        ({"lines": '{"value": "a", "unit": "C"}', "format": "json", "as_written": "true"}, [b"a"], ""),
-        ({"lines": '[1]\n{"value": "a"}\n'}, [b"[1]", b'{"value": "a"}'], ""),
-        ({"lines": "[\r 1,\r 2\r]"}, [b"1", b"2"], "became 2 records"),
+        ({"lines": '\n[\r\n  {\n    "a": 1.10\n  }, {"b": 2}\n]'}, [b'{"a": 1.10}', b'{"b": 2}']),
+        ({"lines": '{\n  "a": 1\n}\n{\n  "a": 2\n}'}, [b'{"a": 1}', b'{"a": 2}']),
+        ({"lines": "[\n\n 1]", "as_written": "true"}, [b"[", b"", b" 1]"]),
+        ({"lines": '\ufeff1,"a\nb"\n2,c', "file_name": "a.csv"}, [b'1,"a\nb"', b"2,c"]),
+        ({"lines": '{"value": "a", "unit": "C"}', "format": "json", "as_written": "true"}, [b"a"]),
+        ({"lines": '[1]\n{"value": "a"}\n'}, [b"[1]", b'{"value": "a"}']),
+        ({"lines": "[\r 1,\r 2\r]"}, [b"1", b"2"]),
     ],
     ids=["list", "objects", "as written", "CSV", "unknown field", "ordinary", "only CR"],
 )
-def test_import_follows_the_rules_for_files(cluster, console, topic, form, values, warning):
+def test_import_follows_the_rules_for_files(cluster, console, topic, form, values):
     cluster.create_topic(topic)
 
     said = console.warnings(f"/topics/{topic}/lines", **form)
 
     assert [each.value for each in cluster.records(topic)] == values
-    assert warning in said if warning else not said
+    assert not said
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "form",
-    [{"lines": '{"value": "a", "unit": "C"}', "format": "json"}, {"lines": "[{},{}]", "file_name": "A.JSON"}],
-    ids=["unknown field", "minified"],
+    [{"lines": '{"value": "a", "unit": "C"}', "format": "json"}, {"lines": "{}\n{", "file_name": "A.JSON"}],
+    ids=["unknown field", "cut"],
 )
 def test_import_that_would_store_wrong_records_is_refused(cluster, console, topic, form):
     cluster.create_topic(topic)

@@ -8,9 +8,8 @@ import pytest
 from millstream.broker.extensions.console.console import _form
 from millstream.broker.extensions.console.known_fields import FormRules
 from millstream.broker.extensions.console.messages.line_sending import _records
-from millstream.broker.extensions.record_files.line_checks import LineChecks
-from millstream.broker.extensions.record_files.lines import lines_of
 from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS
+from millstream.broker.extensions.record_files.readers import Layout, lines_of
 
 
 def with_peak_bytes(work):
@@ -48,9 +47,9 @@ def test_short_lines_are_not_kept_as_objects():
 @pytest.mark.exhaustive
 def test_short_lines_are_checked_in_small_blocks():
     text = b"ab\n" * 90_000
-    checks = LineChecks("", print)
+    layout = Layout("", print)
 
-    count, peak_bytes = with_peak_bytes(lambda: sum(len(each.texts) for each in lines_of(text, "lines.txt", checks)))
+    count, peak_bytes = with_peak_bytes(lambda: sum(len(each.texts) for each in lines_of(text, "lines.txt", layout)))
 
     assert count == 90_000
     assert peak_bytes < 10 * len(text)

@@ -11,7 +11,7 @@ from support.record_lines import block_of
 from millstream.broker.extensions.record_files.json_export import json_lines, plain_field
 from millstream.broker.extensions.record_files.json_import import JsonParser
 from millstream.broker.extensions.record_files.json_usual import usual_records
-from millstream.broker.extensions.record_files.line_checks import InvalidLine
+from millstream.broker.extensions.record_files.lines import InvalidLine
 from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS, Reporter
 from millstream.broker.extensions.record_files.templates import Block, no_schema
 from millstream.broker.text.exact_json import (

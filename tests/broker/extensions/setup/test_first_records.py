@@ -133,15 +133,22 @@ def test_record_that_the_topic_would_refuse_is_found_before_any_change(apply, br
 
 
 @pytest.mark.exhaustive
-def test_records_that_retention_would_delete_are_refused_only_while_they_are_missing(apply, broker, topic):
+def test_records_that_retention_would_delete_get_the_current_time_with_one_warning(apply, broker, topic):
     Path("r.json").write_text('{"value": "old", "timestamp": 1600000000000}')
     text = f"topics:\n  {topic}:\n    records: {{file: r.json, format: json}}\n"
 
-    refused = apply(broker, text, code=2)
+    assert "r.json: the records get the current time" in apply(broker, text).err
+    assert "current time" not in apply(broker, text).err
 
-    assert "r.json, line 1: the timestamp is older than the topic's retention" in refused.err
-    assert "create topic" in apply(broker, f"{text}    settings: {{retention.ms: -1}}").out
-    assert "alter topic" in apply(broker, f"{text}    settings: {{retention.ms: 7d}}", "--accept-loss").out
+
+@pytest.mark.exhaustive
+def test_file_with_the_wrong_format_is_refused_only_while_the_topic_is_empty(apply, broker, topic):
+    Path("r.json").write_text("{broken")
+    text = f"topics:\n  {topic}:\n    records: r.json\n"
+
+    assert "r.json, line 1: the JSON is not valid" in apply(broker, text, code=2).err
+    assert "1 record" in apply(broker, text.replace("r.json", "!as-written r.json")).out
+    assert "has had records before" in "".join(apply(broker, text))
 
 
 @pytest.mark.parametrize(("option", "hash_of_producer"), [("", "murmur2"), (", partitioner: librdkafka", "consistent")])

@@ -22,9 +22,8 @@ from support.processes.secure_broker import SecureBroker
 
 import millstream
 from millstream.broker.config import BrokerConfig
-from millstream.broker.extensions.setup import SetupError
 from millstream.broker.extensions.setup.node_checks import checked_setup
-from millstream.broker.metadata import EMPTY_IMAGE, MetadataImage
+from millstream.broker.metadata import EMPTY_IMAGE
 from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
@@ -179,15 +178,12 @@ def test_recovered_node_gets_the_users_of_the_file_and_keeps_its_records(file, s
     assert '"value": "-1"' in shown(broker, capfd, "configs describe topic prices --key retention.ms")
 
 
-def test_old_seed_data_is_refused_early_only_in_a_new_cluster(file, tmp_path):
-    """Elsewhere, the topic may have been deleted. A start then leaves it alone."""
+def test_old_seed_data_does_not_stop_a_new_node(file, tmp_path):
     (tmp_path / "old.json").write_text('{"value": "one", "timestamp": 1}')
     file.write_text("topics: {old: {records: {file: old.json, format: json}}}")
     config = BrokerConfig.from_properties({"setup.file": str(file)})
 
-    with pytest.raises(SetupError, match="older than the topic's retention"):
-        checked_setup(config, metadata=EMPTY_IMAGE, brokers_max=1)
-    assert checked_setup(config, metadata=MetadataImage(cluster_id="used"), brokers_max=1).of_file.topics
+    assert checked_setup(config, metadata=EMPTY_IMAGE, brokers_max=1).of_file.topics
 
 
 @pytest.mark.exhaustive

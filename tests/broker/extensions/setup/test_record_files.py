@@ -7,6 +7,7 @@ import io
 import json
 import lzma
 import random
+import re
 import tracemalloc
 from collections import defaultdict
 from dataclasses import replace
@@ -15,11 +16,11 @@ import pytest
 
 from millstream.broker.extensions.record_files.csv_rows import ROW_BYTES_MAX
 from millstream.broker.extensions.record_files.formats import InputFormat
-from millstream.broker.extensions.record_files.json_documents import INDENTED_BYTES_MAX
-from millstream.broker.extensions.record_files.line_checks import LineChecks
-from millstream.broker.extensions.record_files.lines import CHUNK_BYTES, read_lines
+from millstream.broker.extensions.record_files.json_documents import DOCUMENT_BYTES_MAX
+from millstream.broker.extensions.record_files.lines import InvalidLine, LineLimit
 from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS
-from millstream.broker.extensions.setup.description import Place, RecordsFile, SetupError
+from millstream.broker.extensions.record_files.readers import CHUNK_BYTES, Layout, read_lines
+from millstream.broker.extensions.setup.description import Place, RecordsFile
 from millstream.broker.extensions.setup.record_files import PackedRecords, read_records
 from millstream.broker.tools.bench import payload
 from millstream.broker.tools.bench.cluster import BenchError
@@ -72,7 +73,11 @@ def test_lines_of_json_are_read_however_they_were_saved(saved, content):
         "[INFO] a\n  b",
         "[1]\n[2]",
         '{"id":\n' + LINES * 2,
-        "{\n" + LINES,
+        "{",
+        '{"id": 1\n' + LINES,
+        'a\nb\norder = {\n  "id": 1}',
+        LINES + json.dumps(ORDERS, indent=2),
+        '1,"a\n2,b',
         "int f()\n{\n  g();\n}",
     ],
 )
@@ -83,7 +88,7 @@ def test_lines_that_only_resemble_indented_json_are_records(saved, text):
 
 @pytest.mark.parametrize("text", ["[    0.25] a\n\n[    0.50] b", "// a\n\nb"])
 def test_text_that_only_begins_like_json_keeps_its_blank_lines(saved, text):
-    assert values(saved(text)) == text.encode().splitlines()
+    assert values(saved(text, "r.log")) == text.encode().splitlines()
 
 
 INDENTED = {
@@ -94,6 +99,9 @@ INDENTED = {
     "windows": (f"\n{json.dumps(ORDERS, indent=2)}\n\x1a".replace("\n", "\r\n").encode("utf-16"), 1),
     "concatenated": (f"\ufeff{json.dumps(ORDERS, indent=2)}\n" * 2, 2),
     "empty": ("[\n]", 0),
+    "list on one line": (json.dumps(ORDERS), 1),
+    "no separator": (LINES.replace("\n", "") * 2, 2),
+    "commas": (LINES.replace("\n", ",\n"), 1),
 }
 
 
@@ -116,14 +124,14 @@ def test_indented_json_with_comments_is_refused(saved, comment):
 
 @pytest.mark.parametrize("text", ["# a\n[part]\n  b=1", "/*.log\nb", "# a\n" + LINES])
 def test_comments_without_indented_json_are_records(saved, text):
-    assert values(saved(text)) == text.encode().splitlines()
-    assert not warnings(saved(text))
+    assert values(saved(text, "r.txt")) == text.encode().splitlines()
+    assert not warnings(saved(text, "r.txt"))
 
 
 def test_indented_values_keep_their_bytes_and_each_has_its_own_line_number(saved):
     file = saved(b'[\n 1.10, "\xe9\xc3\xa0", {\n "a":\n 1e999\n },\n 4\n]')
 
-    blocks = list(read_lines(file.path, LineChecks("", print)))
+    blocks = list(read_lines(file.path, Layout("", print)))
 
     assert [text for each in blocks for text in each.texts] == [b"1.10", b'"\xe9\xc3\xa0"', b'{"a":1e999}', b"4"]
     assert [number for each in blocks for number in each.numbers] == [2, 3, 4, 6]
@@ -138,15 +146,17 @@ def test_list_in_the_format_json_stands_for_its_records(saved, indent):
 
 
 def test_indented_json_that_is_too_large_for_the_memory_is_refused(saved):
-    with pytest.raises(SetupError, match="line 1: above 32 MiB"):
-        values(saved(b"[\n" + b' "%b",\n' % (b"a" * (INDENTED_BYTES_MAX // 512)) * 512 + b" 1]"))
+    file = saved(b'[\n "' + b"a" * (DOCUMENT_BYTES_MAX + CHUNK_BYTES) + b'"]')
+
+    with pytest.raises(InvalidLine, match="above 32 MiB"):
+        list(read_lines(file.path, Layout("", print), lambda: LineLimit(1000)))
 
 
 REFUSED = {
-    "list": (json.dumps(ORDERS, indent=2).replace("2", "two"), "line 1: each record needs a line.*mistake in line 6"),
-    "wrapped": ('[{"id": 1},\n {"id": 2}', "line 1: each record needs a line"),
-    "comment": ('\n{\n  // the first\n  "id": 1\n}\n', "line 2: each record needs a line"),
-    "later": (LINES + json.dumps(ORDERS[0], indent=2)[:-1], "line 3: each record needs a line"),
+    "list": (json.dumps(ORDERS, indent=2).replace("2", "two"), "line 1: the JSON is not valid.*line 6, column 11"),
+    "wrapped": ('[{"id": 1},\n {"id": 2}', "line 1: the JSON does not end"),
+    "comment": ('\n{\n  // the first\n  "id": 1\n}\n', "line 2: the JSON is not valid.*line 3"),
+    "later": (LINES + json.dumps(ORDERS[0], indent=2)[:-1], "line 3: the JSON does not end"),
     "gzip": (gzip.compress(b"a"), "gzip"),
     "bzip2": (bz2.compress(b"a"), "bzip2"),
     "xz": (lzma.compress(b"a", preset=0), "with xz"),
@@ -159,8 +169,7 @@ def test_file_whose_lines_are_no_records_is_refused(saved, name):
     content, reason = REFUSED[name]
     file = saved(content)
 
-    with pytest.raises(SetupError, match=rf"r\.json, .*{reason}"):
-        values(file)
+    assert re.search(reason, refusal(file))
     with pytest.raises(BenchError, match=rf"r\.json, .*{reason}"):
         payload.read_lines(file.path)
 
@@ -192,68 +201,90 @@ def warnings(file):
 
 
 @pytest.mark.parametrize(
-    ("name", "text", "count", "warning"),
+    ("text", "found", "warning"),
     [
-        ("r.json", "{}\n\n\n{}\n\n", 2, "line 2: skipped 3 blank lines"),
-        ("r.json", json.dumps(ORDERS, indent=2), 2, "line 1: the indented JSON became 2 records"),
-        ("r.txt", "a\n\nb\n \n", 3, "line 4: skipped 1 blank line"),
-        ("r.CSV", 'a\n1,"b\nc"\n2,"d\ne"', 3, "line 2: a quoted cell has a line break"),
-        ("r.csv", '1, "a\nb" , c\n2, d\n', 2, "line 1: a quoted cell has a line break"),
-        ("r.csv", '5" nail,"a\nb",7"\n2,c,d\n', 2, "line 1: a quoted cell has a line break"),
-        ("r.tsv", '1\t"a\nb"\tc\n2\td\te\n', 2, "line 1: a quoted cell has a line break"),
-        ("r.tsv", '1\t"big\n2\tnail 5"\n', 2, "line 1: stray quotation marks do not join complete rows"),
-        ("r.tsv", '1\t"big\n2\t5" nail\n', 2, "line 1: stray quotation marks do not join complete rows"),
-        ("r.tsv", '1\t"big\n2\tnail\n', 2, "line 1: stray quotation marks"),
-        ("r.csv", '1,a\n2,"b', 2, "line 2: stray quotation marks"),
-        ("r.txt", 'a\n1\t"b\nc"\n', 3, "line 2: a quotation mark has no partner in this line"),
+        ("{}\n\n \n\ufeff{}\n\n", [b"{}", b"{}"], "line 2: skipped 3 blank lines"),
+        ("a\n\nb\n \n", [b"a", b"", b"b"], "line 4: skipped 1 blank line"),
     ],
 )
-def test_one_warning_names_the_line_when_records_may_not_be_as_meant(saved, name, text, count, warning):
-    file = saved(text, name)
+def test_one_warning_names_the_blank_lines_that_a_text_file_loses(saved, text, found, warning):
+    file = saved(text, "r.txt")
 
-    assert len(values(file)) == count
+    assert values(file) == found
     assert [each[: len(warning)] for each in warnings(file)] == [warning]
 
 
+@pytest.mark.parametrize(
+    ("name", "rows"),
+    [
+        ("r.CSV", ["a", '1,"b\nc"', '2,"d\r\ne"']),
+        ("r.csv", ['1, "a\nb" , c', "2, d"]),
+        ("r.csv", ['5" nail,"a\nb",7"', "2,c,d"]),
+        ("r.csv", ['1,"Monitor 27\\"",199', "2,Cable,5", '3,"Pen, blue",1']),
+        ("r.csv", ['1,"She said \\"tomorrow\\" twice\nand left"', '2,"27\\", black\nor red"']),
+        ("r.csv", ['1,"C:\\a\\"', '2,"C:\\b\\"', '3,5"', "4,C:\\", '5,"a\nb"']),
+        ("r.csv", ['1,"Big" nail', '2,{"a":"b,"}', "3,c"]),
+        ("r.csv", [f'1,"{"a" * 200_000}\nb"', "2,c"]),
+        ("r.tsv", ['1\t"a\nb"\tc', "2\td\te"]),
+        ("r.tsv", ['1\t"big', '2\tnail 5"']),
+        ("r.tsv", ['1\t"big', '2\t5" nail']),
+        ("r.tsv", ['1\t"big', "2\tnail", '3\tHe said, "no']),
+    ],
+    ids=lambda each: str(each)[:30],
+)
+def test_each_row_is_one_record_with_its_bytes(saved, name, rows):
+    file = saved("\r\n".join(rows) + "\r\n", name)
+
+    assert values(file) == [each.encode() for each in rows]
+    assert (warnings(file), refusal(file)) == ([], "")
+
+
 def refusal(file):
-    """Seed data is refused only while its records are missing, so `values` still has them."""
+    """Seed data is refused only while its records are missing."""
     return str(read_records(file, NO_SCHEMAS, 1, {}).refusal or "").removeprefix(f"{file.path}, ")
 
 
 @pytest.mark.parametrize(
-    ("name", "text", "count", "reason"),
+    ("name", "text", "reason"),
     [
-        ("r.json", json.dumps(ORDERS), 1, "line 1: the whole list would be one record"),
-        ("r.json", "Result:\n" + json.dumps(ORDERS, indent=2), 9, "line 2: each line of the indented JSON"),
-        ("r.json", '{"id": 0}\n{"id": 1,\n "total": 5}\n{"id": 2}', 4, "line 2: the JSON does not end"),
-        ("r.json", '{"a": "\\"{"}\n[1] x\n{"a": {"b": 1}\n}', 4, "line 3: the JSON does not end"),
-        ("r.jsonl", '[0]\n["]",\n2]', 3, "line 2: the JSON does not end"),
-        ("r.txt", 'a\nb\norder = {\n  "id": 1}', 4, "line 3: each line of the indented JSON"),
-        ("r.md", '# Notes\n{\n  "id": 1\n}\nis an order', 5, "line 2: remove the comments"),
-        ("r.json", '/* 1 */\n{\n  _id: ObjectId("7")\n}\n', 4, "line 2: remove the comments"),
-        ("r.md", 'Notes\n{\n  "id": 1\n}', 4, "line 2: each line of the indented JSON"),
-        ("r.csv", '1,"a\n2,b\n', 2, "line 1: a quoted cell is not closed"),
-        ("r.csv", '1,"a\n2,"b\n', 2, "line 1: a quoted cell is not closed"),
-        ("r.txt", "a\n\ud800b\n".encode("utf-16", "surrogatepass"), 2, "line 2: it has damaged characters"),
-        ("r.txt", "a\nbc".encode("utf-16")[:-1], 2, "line 2: it has damaged characters"),
+        ("r.json", "Result:\n" + json.dumps(ORDERS, indent=2), "line 1: the JSON is not valid"),
+        ("r.jsonl", '{"id": 0}\n{"id": 1\n{"id": 2}', "line 2: the JSON is not valid: Expecting ','"),
+        ("r.ndjson", '{"id": 0}\n{"id": "a', "line 2: the JSON does not end"),
+        ("r.json", '{}{}{"a": b}', "line 1: the JSON is not valid: Expecting value at line 1, column 11"),
+        ("r.json", "2026-01-31\n", "line 1: the JSON is not valid"),
+        ("r.json", "[" * 100_000, "line 1: the JSON is nested too deeply"),
+        ("r.txt", '{\n  _id: ObjectId("7")\n}\n', "line 1: the JSON is not valid"),
+        ("r.txt", "a\rb\r", "line 1: all lines end with a carriage return"),
+        ("r.csv", '1,"a\n2,b\n', "line 1: a quoted cell is not closed"),
+        ("r.csv", '1,"a\n2,"b\n', "line 1: a quoted cell is not closed"),
+        ("r.csv", '1,a\n2,"b', "line 2: a quoted cell is not closed"),
+        ("r.tsv", '1\t"a\nb', "line 1: a quoted cell is not closed"),
+        ("r.txt", "a\n\ud800b\n".encode("utf-16", "surrogatepass"), "line 2: it has damaged characters"),
+        ("r.txt", "a\nbc".encode("utf-16")[:-1], "line 2: it has damaged characters"),
     ],
+    ids=lambda each: str(each)[:30],
 )
-def test_lines_that_would_be_wrong_records_are_refused(saved, name, text, count, reason):
+def test_lines_that_would_be_wrong_records_are_refused(saved, name, text, reason):
     file = saved(text, name)
 
     assert refusal(file).startswith(reason)
     with pytest.raises(BenchError, match=reason):
         payload.read_lines(file.path)
     assert not refusal(replace(file, is_as_written=True))
-    assert len(values(file)) == count
 
 
 def test_replacement_character_is_no_damage(saved):
-    assert not refusal(saved("\ufffd".encode("utf-16")))
+    assert not refusal(saved('"\ufffd"'.encode("utf-16")))
 
 
-@pytest.mark.parametrize("name", ["r.csv", "r.jsonl"])
-@pytest.mark.parametrize("text", ['1,5" nail\n2,7"\n', '{"a":"\\"x,"}\n', '"a","b ""c"""\n', json.dumps(ORDERS)])
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        *[("r.csv", each) for each in ('1,5" nail\n2,7"\n', '{"a":"\\"x,"}\n', '"a","b ""c"""\n', json.dumps(ORDERS))],
+        *[("r.jsonl", each) for each in (json.dumps(ORDERS), ' {"a": NaN} \n {} ', '"a"\n1\nnull', '"\\ud800"')],
+        ("r.json", "[1]\n[2]"),
+    ],
+)
 def test_unusual_lines_get_no_warning(saved, name, text):
     assert values(saved(text, name)) == text.encode().splitlines()
     assert (warnings(saved(text, name)), refusal(saved(text, name))) == ([], "")
@@ -273,13 +304,13 @@ def test_each_row_that_a_csv_writer_saves_is_one_record(saved, delimiter):
 
 
 def test_quotation_marks_far_apart_are_no_cell(saved):
-    assert len(values(saved('1,"a\n' + ("b" * (ROW_BYTES_MAX // 2) + "\n") * 3 + 'c"\n', "r.csv"))) == 5
+    assert "not closed" in refusal(saved('1,"a\n' + ("b" * (ROW_BYTES_MAX // 2) + "\n") * 3 + 'c"\n', "r.csv"))
 
 
 def test_blank_last_line_stays_for_tombstones(saved):
-    checks = LineChecks("", pytest.fail, keeps_blank=True)
+    layout = Layout("", pytest.fail, keeps_blank=True)
 
-    assert [each.texts for each in read_lines(saved("{}\n\n").path, checks)] == [[b"{}", b""]]
+    assert [each.texts for each in read_lines(saved("{}\n\n").path, layout)] == [[b"{}", b""]]
 
 
 @pytest.mark.parametrize(
@@ -292,17 +323,20 @@ def test_blank_last_line_stays_for_tombstones(saved):
         ({"message.timestamp.type": "LogAppendTime"}, False),
     ],
 )
-def test_old_record_is_refused_if_retention_deletes_it(saved, settings, is_deleted):
+def test_old_record_gets_the_current_time_if_retention_deletes_it(saved, settings, is_deleted):
     new, old = '"key": "a", "partition": 0', '"key": "b", "partition": 1, "timestamp": 1600000000000'
     file = saved(f'{{{new}, "value": "new"}}\n{{{old}, "value": "old"}}', kind=InputFormat.JSON)
 
-    summary = read_records(file, NO_SCHEMAS, 2, {"retention.ms": "604800000", **settings})
+    found = defaultdict(PackedRecords)
 
-    assert str(summary.refusal or "").partition(": ")[0] == (f"{file.path}, line 2" if is_deleted else "")
+    summary = read_records(file, NO_SCHEMAS, 2, {"retention.ms": "604800000", **settings}, found)
+
+    assert (summary.refusal, summary.has_new_times) == (None, is_deleted)
+    assert [each.timestamp for each in found[1]] == [found[0][0].timestamp if is_deleted else 1600000000000]
 
 
 def test_summary_of_a_file_does_not_hold_its_records(saved):
-    file = saved((b"x" * 9999 + b"\n") * 1000)
+    file = saved((b"x" * 9999 + b"\n") * 1000, "r.txt")
     tracemalloc.start()
     try:
         assert read_records(file, NO_SCHEMAS, 3, {}).count == 1000

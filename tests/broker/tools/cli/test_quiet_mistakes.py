@@ -168,8 +168,9 @@ def test_copy_example_leaves_out_aborted_records(node, command):
 @pytest.mark.parametrize(
     ("lines", "reason"),
     [
-        ('{"id":1}:a\n' * 2, "choose another separator"),
-        ('"a:b":c', "choose another separator"),
+        ('{"id":1}\n' * 2, "no key separator"),
+        ("{id:1}:a", "choose another separator"),
+        ('{"id":1}:a\n"a:b":c', None),
         ('{id}:a\n"b":c\n:d', None),
         ("a:\ud800b".encode("utf-16", "surrogatepass"), "damaged characters"),
         ("a:bc".encode("utf-16")[:-1], "damaged characters"),

@@ -8,7 +8,7 @@ import pytest
 from support.thread_node import NOW_MS, ThreadNode
 
 from millstream.broker.client.offsets import committed_offsets, end_offsets
-from millstream.broker.extensions.record_files.lines import CHUNK_BYTES
+from millstream.broker.extensions.record_files.readers import CHUNK_BYTES
 from millstream.broker.tools.cli.app import run
 
 DAY_MS = 24 * 3600 * 1000
@@ -269,12 +269,39 @@ def test_user_who_may_only_write_must_confirm_only_old_records(node, command, to
 
 EXPORTED = '{"topic": "t", "partition": 0, "offset": 0, "timestamp": 1, "key": "k", "value": "a", "headers": []}\n'
 INDENTED = '{\n  "id": 1\n}\n'
+KAFKA_UI = {"Value": "a", "Offset": 3, "Key": "k", "Partition": 0, "Headers": {"by": "shop"}}
+SAVED_BY_KAFKA_UI = json.dumps(KAFKA_UI | {"Timestamp": "2023-11-14T22:13:20.001Z"}, indent="\t") + "\n"
+
+
+def test_message_that_kafka_ui_has_saved_is_a_whole_record(command):
+    command("produce T --format json --accept-loss", SAVED_BY_KAFKA_UI)
+
+    assert command("consume T --format %k,%s,%h,%T").out == "k,a,by=shop,1700000000001"
+
+
+@pytest.mark.parametrize("value", [KAFKA_UI, KAFKA_UI | {"Timestamp": "2023-11-14", "Topic": "t"}])
+def test_value_that_only_resembles_a_message_of_kafka_ui_is_written(command, value):
+    command("produce T", json.dumps(value))
+
+    assert json.loads(command("consume T").out) == value
+
+
+@pytest.mark.parametrize("options", ["", "--file F"])
+def test_indented_json_gives_the_same_records_from_a_file_and_from_standard_input(command, options):
+    command(f"produce T {options}", INDENTED * 2)
+
+    assert command("consume T").out == '{"id": 1}\n' * 2
 
 
 @pytest.mark.parametrize(
     ("options", "lines"),
-    [("", EXPORTED), ("--file F", EXPORTED), ("", INDENTED), ("--file F", f"{'a' * 999}\n" * 600 + INDENTED)],
-    ids=["piped export", "export", "piped JSON", "JSON at the end of a large file"],
+    [
+        ("", EXPORTED),
+        ("--file F", EXPORTED),
+        ("", SAVED_BY_KAFKA_UI),
+        ("", INDENTED.replace("id", "a" * 999) * 300 + "{\n"),
+    ],
+    ids=["piped export", "export", "Kafka UI", "cut JSON at the end of a large input"],
 )
 def test_nothing_is_written_when_lines_would_be_wrong_records(node, command, topic, options, lines):
     said = command(f"produce T {options}", lines, code=1).err
@@ -286,8 +313,13 @@ def test_nothing_is_written_when_lines_would_be_wrong_records(node, command, top
 
 @pytest.mark.parametrize(
     ("line", "lines"),
-    [("produce T", f"started\n{INDENTED}"), ("kafka-console-producer --topic T", INDENTED), ("-P -t T", EXPORTED)],
-    ids=["piped log", "Kafka's tool", "kcat"],
+    [
+        ("produce T", f"started\n{INDENTED}"),
+        ("produce T --file F", f"started\n{INDENTED}"),
+        ("kafka-console-producer --topic T", INDENTED),
+        ("-P -t T", EXPORTED),
+    ],
+    ids=["piped log", "log", "Kafka's tool", "kcat"],
 )
 def test_each_line_of_a_log_or_of_another_tool_is_written(command, line, lines):
     command(line, lines)
