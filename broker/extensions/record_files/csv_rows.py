@@ -2,7 +2,7 @@
 
 A quotation mark in a quoted cell is doubled (RFC 4180), or follows a backslash (Spark, MySQL). Few rows are valid in
 both ways but end differently. For those, the last row that was valid in only one way decides. Before such a row,
-the RFC applies, unless it would leave a quotation mark in an unquoted cell.
+the RFC applies, unless the lines in question break it.
 """
 
 from __future__ import annotations
@@ -94,8 +94,7 @@ class CsvRows:
             self._has_backslashes = bool(escaped)
         has_backslashes = self._has_backslashes
         if has_backslashes is None and doubled != escaped:
-            text = self._outline(b"\n".join(lines[start : start + max(doubled, escaped)]))
-            has_backslashes = '"' in _QUOTED_CELL.sub("", text)
+            has_backslashes = not self._follows_rfc(lines, start, start + max(doubled, escaped))
         if length := escaped if has_backslashes else doubled:
             return length
         # Writers that never quote leave quotation marks in cells, as in "Big" nail. Databases write TSV like that.
@@ -104,6 +103,12 @@ class CsvRows:
         tabs = {each.count(b"\t") for each in lines[start : start + 2] if each.strip()}
         is_whole = self._table is _TSV and len(tabs) == 1
         return int(is_closed or is_whole or _ESCAPED.sub(b"", line).count(b'"') % 2 == 0)
+
+    def _follows_rfc(self, lines: list[bytes], start: int, end_min: int) -> bool:
+        end = start
+        while end < end_min and (length := self._parsed_length(lines, end, has_backslashes=False)):
+            end += length
+        return end >= end_min and '"' not in _QUOTED_CELL.sub("", self._outline(b"\n".join(lines[start:end])))
 
     def _parsed_length(self, lines: list[bytes], start: int, *, has_backslashes: bool) -> int:
         def outlines() -> Iterator[str]:

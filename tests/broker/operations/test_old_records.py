@@ -80,9 +80,10 @@ def evenly(days, count, partitions=1):
     ids=["ten days", "behind a new record", "all expired", "one partition expired"],
 )
 def test_import_is_refused_only_if_a_partition_loses_records(node, topic, imported, front_end, records, is_kept):
+    """Seed data gets the current time instead."""
     node.create(topic, partitions=2)
 
-    assert imported(front_end, records) == (len(records) if is_kept else None)
+    assert imported(front_end, records) == (len(records) if is_kept or front_end == "seed" else None)
 
 
 @pytest.mark.parametrize(
