@@ -16,7 +16,7 @@ from millstream.broker.client.producer import size_of
 from millstream.broker.extensions.record_files.exports import placing
 from millstream.broker.extensions.record_files.lines import InvalidLine, LineLimit, Lines, WrongFormat
 from millstream.broker.extensions.record_files.parsing import Encoders, Reporter, parsed, require_partitions
-from millstream.broker.extensions.record_files.readers import Layout, read_lines
+from millstream.broker.extensions.record_files.readers import Content, Layout, read_lines
 from millstream.broker.extensions.record_files.value_lines import ValueRules
 from millstream.broker.extensions.setup.description import AS_WRITTEN, Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.subjects import NO_ID
@@ -218,9 +218,10 @@ def _parsed(
                     raise ClientError(f"{file.path} has more than {RECORDS_MAX:,} records: use `millstream produce`")
                 require_partitions(records, partitions)
                 yield valid, records
-    except WrongFormat as error:
-        refuse(error)
     except InvalidLine as error:
+        if isinstance(error, WrongFormat) and layout.content is not Content.WHOLE_RECORDS:
+            refuse(error)  # the topic may have been filled with the file's plain lines
+            return
         raise SetupError(Place(file.path, error.number), str(error).replace(f"schema {NO_ID}:", "schema:")) from None
     except ClientError as error:
         raise SetupError(file.place, str(error)) from None
