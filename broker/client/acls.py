@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import product
+from typing import TypeVar
+
+from msgspec.structs import astuple
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import check, check_all
-from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource, word_of
+from millstream.broker.security import Acl, AclEffect, AclFilter, Operation, PatternType, Resource, word_of
 from millstream.protocol.messages.acls import (
-    ANY,
     AclCreation,
     AclDescription,
     CreateAclsRequest,
@@ -19,33 +21,13 @@ from millstream.protocol.messages.acls import (
     DeleteAclsRequest,
     DeleteAclsResponse,
     DescribeAclsRequest,
+    DescribeAclsResource,
     DescribeAclsResponse,
 )
 
-EVERYTHING = DeleteAclsFilter(
-    resource_type_filter=ANY,
-    resource_name_filter=None,
-    pattern_type_filter=ANY,
-    principal_filter=None,
-    host_filter=None,
-    operation=ANY,
-    permission_type=ANY,
-)
+T = TypeVar("T")
 
-
-def only(acl: Acl) -> DeleteAclsFilter:
-    """The filter that matches this entry and no other one."""
-    return DeleteAclsFilter(
-        resource_type_filter=acl.resource,
-        resource_name_filter=acl.name,
-        pattern_type_filter=acl.pattern,
-        principal_filter=acl.principal,
-        host_filter=acl.host,
-        operation=acl.operation,
-        permission_type=acl.effect,
-    )
-
-
+EVERYTHING = AclFilter()
 PRODUCER_OPERATIONS = {
     Resource.TOPIC: (Operation.DESCRIBE, Operation.WRITE, Operation.CREATE),
     Resource.TRANSACTIONAL_ID: (Operation.DESCRIBE, Operation.WRITE),
@@ -56,6 +38,11 @@ NamedResource = tuple[Resource, str]
 # The part of an ACL that says who is allowed or denied: (effect, principal, host).
 Subject = tuple[AclEffect, str, str]
 Row = dict[str, str]
+
+
+def only(acl: Acl) -> AclFilter:
+    """The filter that matches this entry and no other one."""
+    return AclFilter(*astuple(acl))
 
 
 def acls_for(
@@ -101,72 +88,59 @@ def create_acls(client: Client, acls: Sequence[Acl]) -> None:
     )
 
 
-def describe_request(wanted: DeleteAclsFilter) -> DescribeAclsRequest:
-    return DescribeAclsRequest(
-        resource_type_filter=wanted.resource_type_filter,
-        resource_name_filter=wanted.resource_name_filter,
-        pattern_type_filter=wanted.pattern_type_filter,
-        principal_filter=wanted.principal_filter,
-        host_filter=wanted.host_filter,
-        operation=wanted.operation,
-        permission_type=wanted.permission_type,
-    )
+def describe_request(wanted: AclFilter) -> DescribeAclsRequest:
+    return _on_wire(DescribeAclsRequest, wanted)
 
 
-def describe_acls(client: Client, wanted: DeleteAclsFilter) -> list[Row]:
-    return [row for row, _ in describe_entries(client, wanted)]
+def describe_acls(client: Client, wanted: AclFilter) -> list[Row]:
+    return list(map(row_of, describe_entries(client, wanted)))
 
 
-def describe_entries(client: Client, wanted: DeleteAclsFilter) -> list[tuple[Row, DeleteAclsFilter]]:
-    """Each matching ACL, with the filter that matches no other one. A newer broker may have some that are no `Acl`."""
+def describe_entries(client: Client, wanted: AclFilter) -> list[AclFilter]:
+    """Each matching ACL, as the filter that matches no other one. A newer broker may have some that are no `Acl`."""
     response = client.send_to_any(describe_request(wanted), DescribeAclsResponse)
     check(response.error_code, response.error_message, about="cannot list the ACLs")
-    return [
-        (
-            _row(found.resource_type, found.pattern_type, found.resource_name, acl),
-            DeleteAclsFilter(
-                resource_type_filter=found.resource_type,
-                resource_name_filter=found.resource_name,
-                pattern_type_filter=found.pattern_type,
-                principal_filter=acl.principal,
-                host_filter=acl.host,
-                operation=acl.operation,
-                permission_type=acl.permission_type,
-            ),
-        )
-        for found in response.resources
-        for acl in found.acls
-    ]
+    return [_entry(found, acl) for found in response.resources for acl in found.acls]
 
 
-def delete_acls(client: Client, filters: list[DeleteAclsFilter]) -> list[Row]:
+def delete_acls(client: Client, filters: Sequence[AclFilter]) -> list[Row]:
     """Delete the ACLs that match any of the filters. Returns the deleted ACLs."""
-    response = client.send_to_any(DeleteAclsRequest(filters=filters), DeleteAclsResponse)
+    request = DeleteAclsRequest(filters=[_on_wire(DeleteAclsFilter, each) for each in filters])
     deleted = []
-    for result in response.filter_results:
+    for result in client.send_to_any(request, DeleteAclsResponse).filter_results:
         check(result.error_code, result.error_message, about="cannot delete the ACLs")
-        deleted += [_row(acl.resource_type, acl.pattern_type, acl.resource_name, acl) for acl in result.matching_acls]
+        deleted += [row_of(_entry(acl, acl)) for acl in result.matching_acls]
     return deleted
 
 
-def row_of(acl: Acl) -> Row:
+def row_of(acl: Acl | AclFilter) -> Row:
     """Convert an ACL to a dict of readable texts, the form in which `describe_acls` returns ACLs."""
-    described = AclDescription(
-        principal=acl.principal, host=acl.host, operation=acl.operation, permission_type=acl.effect
-    )
-    return _row(acl.resource, acl.pattern, acl.name, described)
-
-
-def _row(resource: int, pattern: int, name: str, acl: AclDescription | DeleteAclsMatchingAcl) -> Row:
     return {
-        "principal": acl.principal,
-        "host": acl.host,
-        "permission": _word(AclEffect, acl.permission_type),
+        "principal": acl.principal or "",
+        "host": acl.host or "",
+        "permission": _word(AclEffect, acl.effect),
         "operation": _word(Operation, acl.operation),
-        "resource": _word(Resource, resource),
-        "pattern": _word(PatternType, pattern),
-        "name": name,
+        "resource": _word(Resource, acl.resource),
+        "pattern": _word(PatternType, acl.pattern),
+        "name": acl.name or "",
     }
+
+
+def _on_wire(message: Callable[..., T], wanted: AclFilter) -> T:
+    return message(
+        resource_type_filter=wanted.resource,
+        resource_name_filter=wanted.name,
+        pattern_type_filter=wanted.pattern,
+        principal_filter=wanted.principal,
+        host_filter=wanted.host,
+        operation=wanted.operation,
+        permission_type=wanted.effect,
+    )
+
+
+def _entry(of: DescribeAclsResource | DeleteAclsMatchingAcl, acl: AclDescription | DeleteAclsMatchingAcl) -> AclFilter:
+    resource = of.resource_type, of.pattern_type, of.resource_name
+    return AclFilter(*resource, acl.principal, acl.host, acl.operation, acl.permission_type)
 
 
 def _word(kind: type[AclEffect | Operation | Resource | PatternType], number: int) -> str:

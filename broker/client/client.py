@@ -31,6 +31,7 @@ from millstream.protocol.messages.metadata import (
     MetadataRequest,
     MetadataRequestTopic,
     MetadataResponse,
+    MetadataResponsePartition,
     MetadataResponseTopic,
 )
 
@@ -371,6 +372,10 @@ class Client:
             security=self._bootstrap.security,
             client_id=self._bootstrap.client_id,
         )
+
+
+def partitions_in(topics: Iterable[MetadataResponseTopic]) -> dict[TopicPartition, MetadataResponsePartition]:
+    return {(topic.name or "", each.partition_index): each for topic in topics for each in topic.partitions}
 
 
 def _range_text(partitions: Sequence[int]) -> str:

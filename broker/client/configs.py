@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
-from millstream.broker.client.errors import InvalidArgument, check
+from millstream.broker.client.errors import InvalidArgument, check, error_of
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
 from millstream.protocol.config_numbers import AlterOperation, ConfigSource, ConfigType, ResourceType
 from millstream.protocol.messages.configs import (
@@ -113,17 +113,14 @@ def describe_many_configs(
             ]
         )
         for result in client.send_to_any(request, DescribeConfigsResponse).results:
-            if result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-                continue
-            try:
-                check(result.error_code, result.error_message, about=about(kind, result.resource_name))
-            except KafkaError as error:
+            name = result.resource_name
+            if not result.error_code:
+                found[name] = {config.name: config for config in sorted(result.configs, key=lambda each: each.name)}
+            elif result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                error = error_of(result.error_code, result.error_message, about=about(kind, name))
                 if refused is None:
-                    raise
-                refused[result.resource_name] = error
-                continue
-            configs = sorted(result.configs, key=lambda config: config.name)
-            found[result.resource_name] = {config.name: config for config in configs}
+                    raise error
+                refused[name] = error
     return found
 
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 from millstream.protocol import ErrorCode, KafkaError
 
@@ -52,23 +53,33 @@ def check(error_code: int, message: str | None, *, about: str) -> None:
 
     `about` names the subject, for example "topic orders". `message` is the broker's error message.
     """
-    if error_code == ErrorCode.NONE:
-        return
+    if error_code != ErrorCode.NONE:
+        raise error_of(error_code, message, about=about)
+
+
+def error_of(error_code: int, message: str | None, *, about: str) -> KafkaError:
+    """The error that `check` raises."""
     text = message or about
     # Prefix the message with `about`, unless the broker's message already begins with it.
-    raise KafkaError(ErrorCode(error_code), text if text.startswith(about) else f"{about}: {text}")
+    return KafkaError(ErrorCode(error_code), text if text.startswith(about) else f"{about}: {text}")
+
+
+@contextmanager
+def ignoring(*codes: ErrorCode) -> Iterator[None]:
+    """Suppress a KafkaError with one of these codes."""
+    try:
+        yield
+    except KafkaError as error:
+        if error.code not in codes:
+            raise
 
 
 def check_all(results: Sequence[tuple[int, str | None, str]]) -> None:
     """`check` each (error code, message, about) of a request whose changes the broker makes one by one.
 
     The first error is raised. It says how many of the other changes were made."""
-    made = sum(error_code == ErrorCode.NONE for error_code, _, _ in results)
-    try:
-        for error_code, message, about in results:
-            check(error_code, message, about=about)
-    except KafkaError as error:
-        if not made:
-            raise
+    failed = [error_of(error_code, message, about=about) for error_code, message, about in results if error_code]
+    if failed:
+        made, first = len(results) - len(failed), failed[0]
         rest = f"The broker has made {made} of the {len(results)} changes"
-        raise KafkaError(error.code, f"{error.message.removesuffix('.')}. {rest}") from None
+        raise KafkaError(first.code, f"{first.message.removesuffix('.')}. {rest}") if made else first

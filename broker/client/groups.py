@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from millstream.broker.client.client import Client
+from millstream.broker.client.client import Client, partitions_in
 from millstream.broker.client.connection import Connection
-from millstream.broker.client.errors import check
+from millstream.broker.client.errors import check, ignoring
 from millstream.broker.client.group_history import HISTORY_TAG, Recent, history_in
 from millstream.broker.client.group_members import (
     NEWER_PROTOCOLS,
@@ -105,11 +105,8 @@ def describe_group(client: Client, group: str) -> GroupDescription:
 
 def find_group(client: Client, group: str) -> GroupDescription | None:
     """Like `describe_group`, but returns None if the group does not exist."""
-    try:
+    with ignoring(ErrorCode.GROUP_ID_NOT_FOUND):
         return describe_group(client, group)
-    except KafkaError as error:
-        if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
-            raise
     return None
 
 
@@ -176,24 +173,16 @@ def uncommitted_offsets(client: Client, lags: Collection[PartitionLag]) -> dict[
     Partitions without records or without a leader are left out."""
     topics = {each.topic for each in lags}
     committed = {(each.topic, each.partition) for each in lags if each.committed is not None}
-    uncommitted = [
-        key
-        for topic in _metadata_of(client, topics)
-        for partition in topic.partitions
-        if partition.leader_id >= 0 and (key := (topic.name or "", partition.partition_index)) not in committed
-    ]
+    found = partitions_in(_metadata_of(client, topics))
+    uncommitted = [key for key, each in found.items() if each.leader_id >= 0 and key not in committed]
     first, ends = first_offsets(client, uncommitted), end_offsets(client, uncommitted)
     return {one: range(first[one], ends[one]) for one in sorted(uncommitted) if ends[one] > first[one]}
 
 
 def existing_partitions(client: Client, partitions: Collection[TopicPartition]) -> dict[TopicPartition, bool]:
     """The partitions that exist, and whether they have a leader."""
-    return {
-        key: partition.leader_id >= 0
-        for topic in _metadata_of(client, {name for name, _ in partitions})
-        for partition in topic.partitions
-        if (key := (topic.name or "", partition.partition_index)) in partitions
-    }
+    found = partitions_in(_metadata_of(client, {name for name, _ in partitions}))
+    return {key: each.leader_id >= 0 for key, each in found.items() if key in partitions}
 
 
 def missing_topics(client: Client, names: Set[str]) -> list[str]:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from millstream.broker.client.client import Client
+from millstream.broker.client.client import Client, partitions_in
 from millstream.broker.client.errors import Unreachable, check
 from millstream.broker.client.requests import CONSUMER_REPLICA, DEBUGGING_REPLICA, list_offsets_request
 from millstream.broker.client.segment_reports import SEGMENTS_TAG, SegmentReport
@@ -141,10 +141,9 @@ def _available(
     def ask() -> None:
         described = client.metadata(sorted({topic for topic, _ in waiting})).topics
         of_leader: dict[int, list[TopicPartition]] = {}
-        for topic in described:
-            for each in topic.partitions:
-                if each.leader_id >= 0 and (one := (topic.name or "", each.partition_index)) in waiting:
-                    of_leader.setdefault(each.leader_id, []).append(one)
+        for one, each in partitions_in(described).items():
+            if each.leader_id >= 0 and one in waiting:
+                of_leader.setdefault(each.leader_id, []).append(one)
         moved = []
         for led in of_leader.values():
             request = list_offsets_request(led, timestamp, 0)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import check, check_all
+from millstream.broker.client.errors import check, check_all, error_of
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.cluster import DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse
 from millstream.protocol.messages.controller import UnregisterBrokerRequest, UnregisterBrokerResponse
@@ -101,12 +101,10 @@ def elect_leaders(
     failures: list[KafkaError] = []
     for result in response.replica_election_results:
         for one in result.partition_result:
-            try:
-                check(one.error_code, one.error_message, about=f"{result.topic}-{one.partition_id}")
+            if not one.error_code:
                 elected.append((result.topic, one.partition_id))
-            except KafkaError as error:
-                if error.code is not ErrorCode.ELECTION_NOT_NEEDED:
-                    failures.append(error)
+            elif one.error_code != ErrorCode.ELECTION_NOT_NEEDED:
+                failures.append(error_of(one.error_code, one.error_message, about=f"{result.topic}-{one.partition_id}"))
     return sorted(elected), failures
 
 

@@ -15,12 +15,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import partial
 
 from msgspec.structs import replace
 
+from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets
 from millstream.broker.cluster import ControllerChannel, Forwarder
@@ -29,7 +29,7 @@ from millstream.broker.controller.mirrors import pauses_after_restore
 from millstream.broker.event_loop.background import Drainer, in_worker
 from millstream.broker.extensions.lifted_retention import UNLIMITED, LiftedRetention, undoing_options
 from millstream.broker.extensions.mirrors.changes import request_change
-from millstream.broker.extensions.setup.own_client import OwnClient, OwnConnections
+from millstream.broker.extensions.setup.own_client import OwnConnections
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.segment_reports import segment_report
 from millstream.broker.health.findings import Finding, Kind, Severity
@@ -164,9 +164,7 @@ class GroupRewind:
         has_groups = CONSUMER_OFFSETS in services.metadata.image.topics_by_name
         self._waiting = set(self._with_known_end() if has_groups else ())
         self._has_tried = asyncio.Event()
-        self._connections = OwnConnections(services, dispatcher)
-        # A shutdown would wait for the threads of the event loop's default executor.
-        self._thread = ThreadPoolExecutor(1, thread_name_prefix="rewind")
+        self._connections = OwnConnections(services, dispatcher, "rewind")
         self._task = Drainer("rewind-groups", self._run, loop=asyncio.get_running_loop())
 
     async def start(self) -> None:
@@ -179,7 +177,6 @@ class GroupRewind:
     async def stop(self) -> None:
         self._connections.close()
         await self._task.cancel()
-        self._thread.shutdown(wait=False)
 
     def findings(self) -> Iterator[Finding]:
         if self._waiting:
@@ -197,9 +194,8 @@ class GroupRewind:
             )
 
     async def _run(self) -> None:
-        loop = asyncio.get_running_loop()
         while self._waiting:
-            self._waiting -= await loop.run_in_executor(self._thread, self._rewind, sorted(self._waiting))
+            self._waiting -= await self._rewind(sorted(self._waiting))
             if self._waiting:
                 self._has_tried.set()
                 await asyncio.sleep(RETRY_S)
@@ -215,14 +211,17 @@ class GroupRewind:
             if not (may_grow or each.mirror or is_internal(each.topic)):
                 yield each.topic, each.index
 
-    def _rewind(self, partitions: list[TopicPartition]) -> set[TopicPartition]:
+    async def _rewind(self, partitions: list[TopicPartition]) -> set[TopicPartition]:
         """Returns the partitions in which no position is beyond the end any more."""
+
+        def rewind(client: Client) -> set[TopicPartition]:
+            ends = end_offsets(client, client.with_leader(partitions))
+            for group, one, former, end in rewind_positions(client, ends, may_grow=True) if ends else ():
+                logger.info("%s-%d lost records: group %s goes back from offset %d to %d", *one, group, former, end)
+            return set(ends)
+
         try:
-            with closing(OwnClient(self._connections, self._address, self._services)) as client:
-                ends = end_offsets(client, client.with_leader(partitions))
-                for group, one, former, end in rewind_positions(client, ends, may_grow=True) if ends else ():
-                    logger.info("%s-%d lost records: group %s goes back from offset %d to %d", *one, group, former, end)
-                return set(ends)
+            return await self._connections.with_client(self._address, rewind)
         except (ClientError, KafkaError, ProtocolError, OSError) as error:
             logger.info("the positions of groups cannot be checked yet: %s", error)
             return set()

@@ -13,9 +13,8 @@ from millstream.broker.client.users import Credential, alter_user, describe_logi
 from millstream.broker.operations.acl_mistakes import acl_mistake
 from millstream.broker.operations.administrators import administrator_losses
 from millstream.broker.operations.plan import Plan
-from millstream.broker.security import Acl
+from millstream.broker.security import Acl, AclFilter
 from millstream.protocol import KafkaError
-from millstream.protocol.messages.acls import DeleteAclsFilter
 
 
 class LikelyMistake(InvalidArgument):
@@ -29,7 +28,7 @@ class AccessChange:
     passwords: Mapping[str, Sequence[Credential]] = field(default_factory=dict)
     deleted_mechanisms: Mapping[str, Sequence[str]] = field(default_factory=dict)
     created_acls: Sequence[Acl] = ()
-    deleted_acls: Sequence[DeleteAclsFilter] = ()
+    deleted_acls: Sequence[AclFilter] = ()
     quotas: Mapping[Entity, Mapping[str, float | None]] = field(default_factory=dict)
 
     def validate_quotas(self, client: Client) -> None:
@@ -49,7 +48,7 @@ class AccessChange:
                     raise
         if self.created_acls:
             create_acls(client, self.created_acls)
-        return delete_acls(client, list(self.deleted_acls)) if self.deleted_acls else []
+        return delete_acls(client, self.deleted_acls) if self.deleted_acls else []
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -20,22 +20,14 @@ from millstream.broker.client.users import describe_logins, describe_users
 from millstream.broker.security import CLUSTER_NAME, SCRAM_MECHANISMS, Acl, AclEffect, AclFilter, Operation, Resource
 from millstream.broker.security.acls import ANY_PRINCIPAL, WILDCARD
 from millstream.protocol import KafkaError
-from millstream.protocol.messages.acls import ANY, MATCH, DeleteAclsFilter
+from millstream.protocol.messages.acls import ANY, MATCH
 from millstream.protocol.messages.internal import DescribeLoginsResponse
 
 # Pairs of a user and a SCRAM mechanism.
 Credentials = Set[tuple[str, str]]
 
 NOBODY = "nobody could manage users and permissions afterwards"
-_ON_CLUSTER = DeleteAclsFilter(
-    resource_type_filter=Resource.CLUSTER,
-    resource_name_filter=CLUSTER_NAME,
-    pattern_type_filter=MATCH,
-    principal_filter=None,
-    host_filter=None,
-    operation=ANY,
-    permission_type=ANY,
-)
+_ON_CLUSTER = AclFilter(Resource.CLUSTER, MATCH, CLUSTER_NAME)
 # Stands for a broker that does not say who can log in.
 _UNKNOWN = DescribeLoginsResponse(has_authorizer=True, scram_mechanisms=list(SCRAM_MECHANISMS), has_any_name=True)
 
@@ -50,12 +42,12 @@ def administrator_losses(
     added: Credentials,
     removed: Credentials,
     created_acls: Sequence[Acl],
-    deleted_acls: Sequence[DeleteAclsFilter],
+    deleted_acls: Sequence[AclFilter],
     allows_lockout: bool,
 ) -> list[str]:
     """The sentences for a plan. Raises LastAdministrator, unless `allows_lockout`."""
-    created = set(filter(_filter_of(_ON_CLUSTER).matches, created_acls))
-    filters = [_filter_of(each) for each in deleted_acls if each.resource_type_filter in (ANY, Resource.CLUSTER)]
+    created = set(filter(_ON_CLUSTER.matches, created_acls))
+    filters = [each for each in deleted_acls if each.resource in (ANY, Resource.CLUSTER)]
     if not (removed or created or filters):
         return []
     try:
@@ -85,8 +77,7 @@ def administrator_losses(
 
 
 def _cluster_acls(client: Client) -> set[Acl]:
-    found = (_filter_of(exact).only_match() for _, exact in describe_entries(client, _ON_CLUSTER))
-    return {acl for acl in found if acl is not None}
+    return {acl for exact in describe_entries(client, _ON_CLUSTER) if (acl := exact.only_match())}
 
 
 def _logins_of(client: Client, node_id: int) -> DescribeLoginsResponse:
@@ -119,15 +110,3 @@ def _may_alter(node: DescribeLoginsResponse, principal: str, acls: Collection[Ac
     own = [acl for acl in acls if acl.principal in (principal, ANY_PRINCIPAL) and acl.operation in altering]
     denied = {acl.host for acl in own if acl.effect is AclEffect.DENY}
     return WILDCARD not in denied and any(acl.host not in denied for acl in own)
-
-
-def _filter_of(each: DeleteAclsFilter) -> AclFilter:
-    return AclFilter(
-        each.resource_type_filter,
-        each.pattern_type_filter,
-        each.resource_name_filter,
-        each.principal_filter,
-        each.host_filter,
-        each.operation,
-        each.permission_type,
-    )

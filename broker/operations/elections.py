@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from millstream.broker.client.client import Client
+from millstream.broker.client.client import Client, partitions_in
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, epoch_end, replica_ends
 from millstream.broker.client.reassignments import elect_leaders
@@ -45,12 +45,7 @@ def plan_election(client: Client, partitions: list[TopicPartition] | None, *, un
 
 
 def _without_leader(client: Client, wanted: list[TopicPartition] | None) -> list[TopicPartition]:
-    leaderless = [
-        (topic.name or "", partition.partition_index)
-        for topic in client.topics(None)
-        for partition in topic.partitions
-        if partition.leader_id < 0
-    ]
+    leaderless = [key for key, each in partitions_in(client.topics(None)).items() if each.leader_id < 0]
     return sorted(key for key in leaderless if wanted is None or key in wanted)
 
 
@@ -74,8 +69,7 @@ def _rewind_groups(client: Client, ends: ReplicaEnds) -> Sequence[Rewound]:
     """New records get the offsets of the lost ones, and a group that has read those would skip the new ones."""
 
     def ends_of_leaders() -> dict[TopicPartition, int]:
-        topics = client.topics(sorted({topic for topic, _ in ends}))
-        found = {(topic.name, each.partition_index): each for topic in topics for each in topic.partitions}
+        found = partitions_in(client.topics(sorted({topic for topic, _ in ends})))
         if any(found[one].leader_id < 0 for one in ends):
             raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE)
         known = {one: ends[one][found[one].leader_id] for one in ends if found[one].leader_id in ends[one]}

@@ -6,7 +6,7 @@ import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
-from millstream.broker.client.client import Client
+from millstream.broker.client.client import Client, partitions_in
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.reassignments import (
@@ -85,10 +85,9 @@ def _not_arrived(client: Client, moves: Sequence[Move]) -> list[str]:
     """The partitions that are not on their planned nodes. Those of deleted topics are left out."""
     planned = {(move.topic, move.partition): set(move.after) for move in moves}
     return [
-        f"{topic.name}-{partition.partition_index}"
-        for topic in client.topics(None)
-        for partition in topic.partitions
-        if planned.get((topic.name or "", partition.partition_index)) not in (None, set(partition.replica_nodes))
+        "{}-{}".format(*key)
+        for key, partition in partitions_in(client.topics(None)).items()
+        if planned.get(key) not in (None, set(partition.replica_nodes))
     ]
 
 
@@ -115,17 +114,12 @@ def new_placement(
             "or cancel the moves with `millstream partitions cancel`"
         )
     metadata = client.retry(lambda: client.metadata(None))
-    replicas = {
-        (topic.name or "", partition.partition_index): partition.replica_nodes
-        for topic in metadata.topics
-        if topics is None or topic.name in topics
-        for partition in topic.partitions
-    }
+    found = partitions_in(each for each in metadata.topics if topics is None or each.name in topics)
     machines = {
         each.broker_id: dict(each.unknown_tagged_fields or ()).get(MACHINE_TAG) for each in registered_brokers(client)
     }
     return Placement(
-        replicas,
+        {key: each.replica_nodes for key, each in found.items()},
         {broker.node_id: broker.rack for broker in metadata.brokers if nodes is None or broker.node_id in nodes},
         {node: machine.decode(errors="replace") for node, machine in machines.items() if machine},
     )
@@ -176,12 +170,9 @@ def plan_unregistration(client: Client, node: int) -> Unregistration:
     registered = {*available, *fenced} - {node}
     lost: list[str] = []
     reduced: list[str] = []
-    for topic in client.topics(None):
-        for each in topic.partitions:
-            if node in each.replica_nodes:
-                (lost if registered.isdisjoint(each.replica_nodes) else reduced).append(
-                    f"{topic.name}-{each.partition_index}"
-                )
+    for (topic, index), each in partitions_in(client.topics(None)).items():
+        if node in each.replica_nodes:
+            (lost if registered.isdisjoint(each.replica_nodes) else reduced).append(f"{topic}-{index}")
     losses, notes = [], []
     if lost:
         losses.append(

@@ -12,9 +12,11 @@ class Plan:
 
     `title` names the change, such as "Delete the topic orders". `losses` say what is lost or at risk, and stay the same
     while clients write. Without any, nobody is asked. `counts` have the numbers, which may move. `notes` say what else
-    matters, and what is not known: a number that cannot be counted is never shown as zero."""
+    matters, and what is not known: a number that cannot be counted is never shown as zero.
 
-    title: str
+    A caller that shows nothing builds the subclass itself, without these sentences."""
+
+    title: str = ""
     losses: Sequence[str] = ()
     counts: Sequence[str] = ()
     notes: Sequence[str] = ()

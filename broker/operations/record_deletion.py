@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from millstream.broker.client.client import Client
+from millstream.broker.client.client import Client, partitions_in
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, first_offsets, found_or_end, list_offsets
@@ -19,6 +19,7 @@ from millstream.broker.operations.plan import Plan
 from millstream.broker.operations.state_topics import POLICY
 from millstream.broker.operations.topics import state_in
 from millstream.broker.text.printing import count_text
+from millstream.broker.text.topic_names import name_some
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
 # The offset that means "delete all records", as in the files of kafka-delete-records.
@@ -119,7 +120,7 @@ def _deletable_partitions(client: Client, topics: Sequence[str]) -> list[TopicPa
                 f"{POLICY}=compact,delete`. Then retention.ms and retention.bytes delete records too"
             )
             raise KafkaError(ErrorCode.POLICY_VIOLATION, reason)
-    return [(found.name or "", each.partition_index) for found in described for each in found.partitions]
+    return list(partitions_in(described))
 
 
 def _loss(topics: Sequence[str], cuts: Mapping[TopicPartition, Cut], *, is_everything: bool) -> str:
@@ -141,4 +142,4 @@ def _amount(cuts: Mapping[TopicPartition, Cut]) -> str:
 
 
 def _some(names: Sequence[str]) -> str:
-    return ", ".join(names[:NAMED_MAX]) + (f" and {len(names) - NAMED_MAX} more" if names[NAMED_MAX:] else "")
+    return name_some(names, NAMED_MAX)

@@ -28,7 +28,7 @@ from dataclasses import dataclass, field
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
-from millstream.broker.client.errors import ClientError, Unreachable
+from millstream.broker.client.errors import ClientError, Unreachable, ignoring
 from millstream.broker.client.group_consumer import REJOIN_CODES, SESSION_TIMEOUT_MS, Membership
 from millstream.broker.client.offsets import (
     committed_end,
@@ -193,12 +193,9 @@ def sole_member(client: Client, group: str, topic: str) -> Iterator[Membership]:
 def _join_alone(client: Client, member: Membership, group: str) -> None:
     deadline_s = monotonic_s() + WAIT_S
     while True:
-        try:
+        with ignoring(ErrorCode.INCONSISTENT_GROUP_PROTOCOL):
             member.join()
             return
-        except KafkaError as error:
-            if error.code is not ErrorCode.INCONSISTENT_GROUP_PROTOCOL:
-                raise
         member.leave()  # the coordinator may have given it an id, and would let the other run wait for it
         if monotonic_s() > deadline_s:
             raise _other_run(group)

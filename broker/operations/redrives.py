@@ -93,11 +93,6 @@ class Redrive(Plan):
             return queue.give_back(queue.chosen(self.choice), on_returned)
 
 
-def redrive(group: str, queue: str, choice: Choice) -> Redrive:
-    """The change without its letters, for a caller that shows none."""
-    return Redrive(title=f"Give failed jobs back to {group}", group=group, queue=queue, choice=choice)
-
-
 def plan_redrive(
     client: Client, group: str, queue: str, choice: Choice, *, listed_max: float = math.inf, read_s: float = math.inf
 ) -> Redrive:
@@ -111,13 +106,16 @@ def plan_redrive(
             letters.append(letter)
     problems, count = found.problems(sources), sources.total()
     topics = sorted({topic for topic, _ in sources.keys() - problems.keys()})
-    return replace(
-        redrive(group, queue, replace(choice, limit=count)),
+    return Redrive(
+        title=f"Give failed jobs back to {group}",
         losses=[f"The jobs are written to {name_some(topics)} again, for every group that reads there."]
         if topics
         else [],
         counts=[f"Jobs that are sent at once: {count:,}."],
         notes=[f"{count_text(sources[one], 'record')} cannot be given back: {why}." for one, why in problems.items()],
+        group=group,
+        queue=queue,
+        choice=replace(choice, limit=count),
         letters=letters,
         count=count,
         is_partial=count == choice.limit or time.monotonic() > until_s,

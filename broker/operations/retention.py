@@ -10,7 +10,7 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from millstream.broker.client.client import Client
+from millstream.broker.client.client import Client, partitions_in
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import segment_reports
@@ -62,8 +62,7 @@ def stored_records_warning(client: Client, topics: Sequence[str]) -> str:
         described = describe_topics_configs(client, topics, keys=[POLICY, RETENTION])
         limits = {topic: Limits.of({name: it.value for name, it in each.items()}) for topic, each in described.items()}
         limited = [topic for topic in limits if limits[topic].age_ms < math.inf]
-        found = client.topics(limited) if limited else []
-        partitions = [(one.name or "", each.partition_index) for one in found for each in one.partitions]
+        partitions = partitions_in(client.topics(limited) if limited else [])
         reports = segment_reports(client, partitions)
     except (ClientError, KafkaError) as error:
         return f"it is not known whether retention deletes copied records: {error}"

@@ -62,19 +62,14 @@ class SettingsChange(Plan):
             warn_of_settings(client, self.resource, warn)
 
 
-def settings_change(kind: ResourceType, resource: str, alterations: Alterations) -> SettingsChange:
-    """The change without its losses, for a caller that shows none."""
-    title = f"Change the settings of {about(kind, resource)}"
-    return SettingsChange(title=title, kind=kind, resource=resource, alterations=alterations)
-
-
 def plan_settings(
     client: Client, kind: ResourceType, resource: str, alterations: Alterations, *, inherited: Mapping[str, str] = {}
 ) -> SettingsChange:
     """Has the change validated. An empty `resource` stands for all nodes.
 
     `inherited` has the defaults of a topic, if the caller knows them. Otherwise a broker is asked for those needed."""
-    plan, names = settings_change(kind, resource, alterations), [each.name for each in alterations.entries()]
+    title, names = f"Change the settings of {about(kind, resource)}", [each.name for each in alterations.entries()]
+    plan = SettingsChange(title=title, kind=kind, resource=resource, alterations=alterations)
     plan.validate(client)
     if kind is ResourceType.BROKER:
         return _with_losses_of_nodes(client, plan, names)

@@ -6,9 +6,9 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from millstream.broker.client.client import Client
+from millstream.broker.client.client import Client, partitions_in
 from millstream.broker.client.configs import describe_topics_configs
-from millstream.broker.client.errors import check
+from millstream.broker.client.errors import check, error_of
 from millstream.broker.client.offsets import offset_ranges
 from millstream.broker.client.topics import add_partitions, creatable_topic, create_topics, delete_topics
 from millstream.broker.operations.plan import Plan
@@ -88,11 +88,6 @@ class Growth(Plan):
             warn_of_change(self.topic, StateChange.ADD_PARTITIONS, warn)
 
 
-def growth(topic: str, count: int) -> Growth:
-    """The change without its losses, for a caller that shows none."""
-    return Growth(title=f"Raise {topic} to {count:,} partitions", topic=topic, count=count)
-
-
 def plan_growth(client: Client, topic: str, count: int, *, policy: str | None = None) -> Growth:
     """Has the change validated. `count` is the new total. `policy` is the topic's next cleanup.policy."""
     add_partitions(client, topic, count, validate_only=True)
@@ -135,13 +130,10 @@ class Deletion(Plan):
         results: dict[str, KafkaError | None] = {}
         for each in delete_topics(client, self.topics):
             name = each.name or ""
-            try:
-                check(each.error_code, each.error_message, about=f"topic {name}")
-            except KafkaError as error:
-                results[name] = error
-                continue
             results[name] = None
-            if warn:
+            if each.error_code:
+                results[name] = error_of(each.error_code, each.error_message, about=f"topic {name}")
+            elif warn:
                 warn_of_change(name, StateChange.DELETE, warn)
         return results
 
@@ -151,21 +143,16 @@ class Deletion(Plan):
             raise error
 
 
-def deletion(topics: Sequence[str]) -> Deletion:
-    """The change without its losses, for a caller that shows none."""
-    return Deletion(title=f"Delete the topic {name_some(topics)}", topics=topics)
-
-
 def plan_deletion(client: Client, topics: Sequence[str]) -> Deletion:
     """A topic that does not exist loses nothing. `apply` reports it."""
     partitions = _partitions(client, topics)
     if not (names := list(dict.fromkeys(topic for topic, _ in partitions))):
-        return Deletion(title=deletion(topics).title, topics=topics, has_records=False)
+        return Deletion(topics=topics, has_records=False)
     ranges = offset_ranges(client, partitions)
     offsets, is_complete = sum(map(len, ranges.values())), len(ranges) == len(partitions)
     amount = f"{offsets:,}" if is_complete else f"at least {offsets:,}" if offsets else "unknown"
     return Deletion(
-        title=deletion(topics).title,
+        title=f"Delete the topic {name_some(topics)}",
         losses=[
             f"All messages and settings of {name_some(names)} are deleted. Nobody can restore them.",
             *[f"This loses {state_in(name)}, which the cluster stores in {name}." for name in names if state_in(name)],
@@ -183,5 +170,4 @@ def state_in(topic: str) -> str:
 
 
 def _partitions(client: Client, topics: Sequence[str]) -> list[TopicPartition]:
-    found = client.retry(lambda: client.metadata(topics)).topics if topics else []
-    return [(one.name or "", each.partition_index) for one in found for each in one.partitions]
+    return list(partitions_in(client.retry(lambda: client.metadata(topics)).topics)) if topics else []

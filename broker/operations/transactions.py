@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import ClientError, check
+from millstream.broker.client.errors import ClientError, check, ignoring
 from millstream.broker.client.mirrors import mirrored_topics
 from millstream.broker.client.transactions import (
     OpenTransaction,
@@ -155,11 +155,7 @@ def _coordinated(client: Client, producer_ids: Iterable[int]) -> dict[tuple[int,
     """The transactions of these producers that coordinators know, by producer id, topic and partition."""
     known: dict[tuple[int, str, int], TransactionState] = {}
     for listed in list_transactions(client, producer_ids=producer_ids):
-        try:
+        with ignoring(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND):  # deleted since it was listed
             described = describe_transaction(client, listed.transactional_id)
-        except KafkaError as error:
-            if error.code is not ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:  # deleted since it was listed
-                raise
-            continue
-        known |= {(described.state.producer_id, *one): described.state for one in described.partitions}
+            known |= {(described.state.producer_id, *one): described.state for one in described.partitions}
     return known

@@ -6,7 +6,7 @@ It works with any Kafka-compatible cluster, through `client/`. Nothing of this p
                                          →  pruning
 """
 
-from millstream.broker.extensions.setup.applying import apply_setup, plan_setup
+from millstream.broker.extensions.setup.applying import Target, apply_setup, plan_setup
 from millstream.broker.extensions.setup.description import Setup, SetupError
 from millstream.broker.extensions.setup.plan import Change
 from millstream.broker.extensions.setup.reader import read_setup
@@ -16,6 +16,7 @@ __all__ = [
     "Change",
     "Setup",
     "SetupError",
+    "Target",
     "apply_setup",
     "plan_setup",
     "read_setup",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
-from millstream.broker.client.acls import EVERYTHING, Row, describe_acls, row_of
+from millstream.broker.client.acls import EVERYTHING, describe_entries, only, row_of
 from millstream.broker.client.client import Client
 from millstream.broker.client.quotas import Entity, comparable, describe_quotas
 from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, describe_users
@@ -13,8 +13,7 @@ from millstream.broker.extensions.setup.description import Place, Quota, Setup, 
 from millstream.broker.extensions.setup.plan import Change, Plan, Step, refused_at
 from millstream.broker.operations.access import AccessChange, plan_access
 from millstream.broker.operations.administrators import LastAdministrator
-from millstream.broker.security import Acl, PatternType, word_of
-from millstream.protocol.messages.acls import DeleteAclsFilter
+from millstream.broker.security import Acl, AclFilter, PatternType, word_of
 
 ACLS_PER_REQUEST = 1000
 
@@ -79,16 +78,16 @@ def plan_acls(plan: Plan, client: Client, acls: Mapping[Acl, Place]) -> None:
     if not acls:
         return
     with refused_at(next(iter(acls.values()))):
-        present = {frozenset(row.items()) for row in describe_acls(client, EVERYTHING)}
-    missing = [acl for acl in acls if frozenset(row_of(acl).items()) not in present]
+        present = set(describe_entries(client, EVERYTHING))
+    missing = [acl for acl in acls if only(acl) not in present]
     for start in range(0, len(missing), ACLS_PER_REQUEST):
         first, *others = together = missing[start : start + ACLS_PER_REQUEST]
-        plan.add(acl_change("create", row_of(first)), partial(_make, client, AccessChange(created_acls=together)))
+        plan.add(acl_change("create", first), partial(_make, client, AccessChange(created_acls=together)))
         for acl in others:
-            plan.add(acl_change("create", row_of(acl)), lambda: True)
+            plan.add(acl_change("create", acl), lambda: True)
 
 
-def check_administrators(client: Client, setup: Setup, pruned: Sequence[DeleteAclsFilter] = ()) -> Sequence[str]:
+def check_administrators(client: Client, setup: Setup, pruned: Sequence[AclFilter] = ()) -> Sequence[str]:
     """Returns warnings. Raises SetupError if nobody could change users and ACLs after the set-up."""
     passwords = {
         name: [Credential(each, ITERATIONS_DEFAULT, user.password) for each in user.mechanisms]
@@ -106,7 +105,8 @@ def _make(client: Client, change: AccessChange) -> None:
     change.apply(client)
 
 
-def acl_change(action: str, acl: Row) -> Change:
+def acl_change(action: str, entry: Acl | AclFilter) -> Change:
+    acl = row_of(entry)
     prefix = "with the prefix " if acl["pattern"] == word_of(PatternType.PREFIXED) else ""
     host = "" if acl["host"] == "*" else f" from {acl['host']}"
     detail = f"{acl['permission']} {acl['operation']} on {acl['resource']} {prefix}{acl['name']}{host}"

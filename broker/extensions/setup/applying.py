@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection
-from contextlib import closing
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 
-from millstream.broker.client.client import Bootstrap, Client
+from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryClient
 from millstream.broker.client.users import is_password
@@ -31,61 +30,47 @@ from millstream.protocol import KafkaError
 COMPARE_INTERVAL_S = 0.05
 
 
-def plan_setup(setup: Setup, bootstrap: Bootstrap, *, registry: str | None = None) -> Outcome:
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The cluster that a set-up is for, and how its passwords are compared.
+
+    Only with `checks_mirrors` does a result depend on the other clusters of mirrors. A node's start must not."""
+
+    client: Client
+    registry: RegistryClient | None
+    matches: PasswordCheck
+    checks_mirrors: bool = False
+
+    @classmethod
+    def of(cls, client: Client, setup: Setup, url: str | None) -> Target:
+        """As a user's client reaches it. `url` is that of the schema registry."""
+        timeout_s = client.bootstrap.timeout_s
+        registry = RegistryClient(url, timeout_s=timeout_s, tls=client.tls) if url and setup.schemas else None
+        return cls(client, registry, partial(is_password, client), checks_mirrors=True)
+
+
+def plan_setup(setup: Setup, target: Target) -> Outcome:
     """What `apply_setup` would do. It raises the same errors, and changes nothing."""
-    with closing(Client(bootstrap)) as client:
-        matches = partial(is_password, client)
-        return plan_with(setup, client, _registry(setup, client, registry), matches=matches, checks_mirrors=True)
-
-
-def plan_with(
-    setup: Setup,
-    client: Client,
-    registry: RegistryClient | None,
-    *,
-    matches: PasswordCheck,
-    checks_mirrors: bool = False,
-) -> Outcome:
-    """What `apply_with` would do."""
-    plan = _comparison(setup, client, registry, matches, checks_mirrors)()
+    plan = _comparison(setup, target)()
     changes = [step.change for step in plan.steps if step.is_difference]
     return Outcome(changes, plan.conflicts, plan.notes, plan.warnings)
 
 
-def apply_setup(
-    setup: Setup,
-    bootstrap: Bootstrap,
-    *,
-    registry: str | None = None,
-    on_change: Callable[[Change], None] = lambda change: None,
-) -> Outcome:
+def apply_setup(setup: Setup, target: Target, on_change: Callable[[Change], None] = lambda change: None) -> Outcome:
+    """`make_changes` for a user's file, which the cluster then notes as applied."""
+    outcome = make_changes(setup, target, on_change)
+    try:
+        note_applied(target.client, setup)
+    except (ClientError, KafkaError) as error:  # the file may have changed this client's own password
+        outcome.warnings.append(f"A broker that starts with this file may apply these changes again: {error}")
+    return outcome
+
+
+def make_changes(setup: Setup, target: Target, on_change: Callable[[Change], None] = lambda change: None) -> Outcome:
     """Make the cluster as `setup` describes it. Blocks until clients can use the result. Deletes no topic.
 
-    `registry` is the URL of the schema registry. `on_change` is called after each change.
     Raises SetupError for a mistake in the set-up, and ClientError or KafkaError if the cluster fails."""
-    with closing(Client(bootstrap)) as client:
-        schemas, matches = _registry(setup, client, registry), partial(is_password, client)
-        outcome = apply_with(setup, client, schemas, on_change=on_change, matches=matches, checks_mirrors=True)
-        try:
-            note_applied(client, setup)
-        except (ClientError, KafkaError) as error:  # the file may have changed this client's own password
-            outcome.warnings.append(f"A broker that starts with this file may apply these changes again: {error}")
-        return outcome
-
-
-def apply_with(
-    setup: Setup,
-    client: Client,
-    registry: RegistryClient | None,
-    *,
-    on_change: Callable[[Change], None],
-    matches: PasswordCheck,
-    checks_mirrors: bool = False,
-) -> Outcome:
-    """`apply_setup` for a caller that has its own clients, and its own way to compare passwords.
-
-    Only with `checks_mirrors` does the result depend on the other clusters of mirrors. A node's start must not."""
-    compare = _comparison(setup, client, registry, matches, checks_mirrors)
+    client, compare = target.client, _comparison(setup, target)
     plan = compare()
     outcome = Outcome(notes=plan.notes, warnings=plan.warnings)
     tried: set[Change] = set()
@@ -139,14 +124,8 @@ def _purpose(change: Change) -> Change:
     return Change("alter", change.kind, change.name) if change.kind == "user" else change
 
 
-def _registry(setup: Setup, client: Client, url: str | None) -> RegistryClient | None:
-    return RegistryClient(url, timeout_s=client.bootstrap.timeout_s, tls=client.tls) if url and setup.schemas else None
-
-
-def _comparison(
-    setup: Setup, client: Client, registry: RegistryClient | None, matches: PasswordCheck, checks_mirrors: bool
-) -> Callable[[], Plan]:
-    subjects = Subjects(setup.schemas, registry)
+def _comparison(setup: Setup, target: Target) -> Callable[[], Plan]:
+    client, subjects = target.client, Subjects(setup.schemas, target.registry)
     records = FirstRecords(client, subjects)
 
     def compare() -> Plan:
@@ -157,9 +136,9 @@ def _comparison(
         subjects.plan(plan)
         for topic in setup.topics.values():
             records.plan(plan, topic, states[topic.name])
-        plan_mirrors(plan, client, setup.mirrors, checks_now=checks_mirrors)
+        plan_mirrors(plan, client, setup.mirrors, checks_now=target.checks_mirrors)
         plan_quotas(plan, client, setup.quotas)
-        plan_users(plan, client, setup.users, matches)
+        plan_users(plan, client, setup.users, target.matches)
         plan_acls(plan, client, setup.acls)
         return plan
 

@@ -25,8 +25,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -41,11 +39,11 @@ from millstream.broker.extensions.faults.members import OpenMembers, has_absent_
 from millstream.broker.extensions.faults.rules import ResetOptions
 from millstream.broker.extensions.schemas.resetting import decide_reset
 from millstream.broker.extensions.setup import Setup, SetupError, emptying, read_setup, removing
-from millstream.broker.extensions.setup.applying import apply_with, write_records_again
+from millstream.broker.extensions.setup.applying import make_changes, write_records_again
 from millstream.broker.extensions.setup.description import Place, User
 from millstream.broker.extensions.setup.node_checks import StartSetup
-from millstream.broker.extensions.setup.node_setup import is_stored_password
-from millstream.broker.extensions.setup.own_client import OwnClient, OwnConnections, OwnRegistry
+from millstream.broker.extensions.setup.node_setup import own_target
+from millstream.broker.extensions.setup.own_client import OwnConnections, OwnRegistry
 from millstream.broker.extensions.setup.subjects import Subjects
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import SCHEMAS, MetadataImage, is_internal
@@ -79,9 +77,8 @@ class NodeReset:
         self._setup = self._start_setup
         self._services = services
         self._registry = registry
-        self._connections = OwnConnections(services, dispatcher)
+        self._connections = OwnConnections(services, dispatcher, "reset")
         self._registry_client = None if registry is None else OwnRegistry(self._connections, registry)
-        self._thread = ThreadPoolExecutor(1, thread_name_prefix="reset")
         self._changed = asyncio.Event()
         services.metadata.subscribe(lambda delta, image: self._changed.set())
         # The result of `_coordinator_epochs` after the step `settings`.
@@ -104,7 +101,6 @@ class NodeReset:
 
     def close(self) -> None:
         self._connections.close()
-        self._thread.shutdown(wait=False)
 
     async def _await_members(self, step: str, options: ResetOptions, members: OpenMembers) -> dict[str, object]:
         """Returns the reason for each `awaited` member, and whether the node `has_absent` members in its groups."""
@@ -203,7 +199,7 @@ class NodeReset:
         partition, schemas = self._image.partition(SCHEMAS, 0), self._setup.schemas
         if self._registry is None or partition is None or partition.leader != self._services.node_id:
             return
-        kept = await asyncio.wrap_future(self._thread.submit(Subjects(schemas, self._registry_client).first_versions))
+        kept = await self._with_client(lambda _: Subjects(schemas, self._registry_client).first_versions())
         levels = {name: each.compatibility for name, each in schemas.items() if each.compatibility}
         await self._registry.change_as_leader(partial(decide_reset, kept=kept, levels=levels))
 
@@ -232,8 +228,7 @@ class NodeReset:
         write_records_again(self._setup, kept, client, self._registry_client)
 
     def _apply(self, client: Client, setup: Setup) -> None:
-        matches = partial(is_stored_password, self._services)
-        outcome = apply_with(setup, client, self._registry_client, on_change=lambda change: None, matches=matches)
+        outcome = make_changes(setup, own_target(client, self._registry_client, self._services))
         if outcome.conflicts:
             raise _Disturbed(outcome.conflicts[0])
 
@@ -243,12 +238,7 @@ class NodeReset:
 
     async def _with_client(self, work: Callable[[Client], T]) -> T:
         address = self._image.brokers[self._services.node_id].endpoints[self._connections.name]
-
-        def run() -> T:
-            with closing(OwnClient(self._connections, address, self._services)) as client:
-                return work(client)
-
-        return await asyncio.wrap_future(self._thread.submit(run))
+        return await self._connections.with_client(address, work)
 
     async def _wait_until(self, is_reached: Callable[[MetadataImage], bool], otherwise: str) -> None:
         try:

@@ -21,8 +21,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -37,9 +36,9 @@ from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.setup import Change, Setup, SetupError
 from millstream.broker.extensions.setup.applied_setup import AppliedSetup
-from millstream.broker.extensions.setup.applying import apply_with, plan_with
+from millstream.broker.extensions.setup.applying import Target, make_changes, plan_setup
 from millstream.broker.extensions.setup.node_checks import StartSetup
-from millstream.broker.extensions.setup.own_client import OwnClient, OwnConnections, OwnRegistry
+from millstream.broker.extensions.setup.own_client import OwnConnections, OwnRegistry
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import MetadataImage, name_some
 from millstream.broker.network import Address, Dispatcher
@@ -78,9 +77,7 @@ class NodeSetup:
         self._setup = setup
         self._services = services
         self._former = former
-        # Use a separate thread, and not the event loop's default executor, for which a shutdown would wait.
-        self._thread = ThreadPoolExecutor(1, thread_name_prefix="setup")
-        self._connections = OwnConnections(services, dispatcher)
+        self._connections = OwnConnections(services, dispatcher, "setup")
         self._address = endpoints[self._connections.name]
         self._registry = None if registry is None else OwnRegistry(self._connections, registry)
 
@@ -225,15 +222,10 @@ class NodeSetup:
             await self._with_client(partial(self._apply_blocking, setup))
 
     async def _with_client(self, work: Callable[[Client], T]) -> T:
-        def run() -> T:
-            with closing(OwnClient(self._connections, self._address, self._services)) as client:
-                return work(client)
-
-        return await asyncio.wrap_future(self._thread.submit(run))
+        return await self._connections.with_client(self._address, work)
 
     def _apply_blocking(self, setup: Setup, client: Client) -> None:
-        matches = partial(is_stored_password, self._services)
-        outcome = apply_with(setup, client, self._registry, on_change=self._log, matches=matches)
+        outcome = make_changes(setup, own_target(client, self._registry, self._services), self._log)
         for conflict in outcome.conflicts:
             logger.warning("the set-up differs from the cluster: %s", conflict)
         for warning in outcome.warnings:
@@ -246,7 +238,7 @@ class NodeSetup:
         topics = {name: replace(topic, records=None) for name, topic in self._setup.of_file.topics.items()}
         setup = replace(self._setup.of_file, topics=topics, schemas={})
         try:
-            outcome = plan_with(setup, client, None, matches=partial(is_stored_password, self._services))
+            outcome = plan_setup(setup, own_target(client, None, self._services))
         except _FAILURES as error:
             logger.warning("the cluster cannot be compared with the set-up file: %s", _reason(error))
             return
@@ -264,7 +256,11 @@ class NodeSetup:
         logger.log(logging.WARNING if is_replaced else logging.INFO, "set-up: %s", change)
 
 
-def is_stored_password(services: Services, mechanism: str, user: str, password: str) -> bool:
+def own_target(client: Client, registry: OwnRegistry | None, services: Services) -> Target:
+    return Target(client, registry, partial(_is_stored_password, services))
+
+
+def _is_stored_password(services: Services, mechanism: str, user: str, password: str) -> bool:
     """Whether this is the user's password.
 
     A node has the credentials, so it needs no login to compare a password."""

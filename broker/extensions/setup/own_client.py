@@ -11,6 +11,8 @@ import asyncio
 import json
 import socket
 from collections.abc import Callable, Coroutine
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from millstream.broker import network
@@ -31,18 +33,29 @@ WORK_S_MAX = 60.0
 
 
 class OwnConnections:
-    """Opens connections from the set-up's thread to its own node, each over a socket pair.
+    """A thread for blocking work, and its connections to its own node, each over a socket pair.
 
     Implements `ConnectionOwner`, in place of a listener. Create it on the event loop's thread."""
 
-    def __init__(self, services: Services, dispatcher: network.Dispatcher) -> None:
+    def __init__(self, services: Services, dispatcher: network.Dispatcher, thread_name: str) -> None:
         # Pose as the inter-broker listener, so that responses have the addresses at which brokers reach each other.
         self.name = services.config.inter_broker_listener_name or ""
         self.frame_bytes_max = services.config.socket_request_max_bytes
-        self._dispatcher = dispatcher
+        self._services, self._dispatcher = services, dispatcher
+        # A shutdown would wait for the threads of the event loop's default executor.
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix=thread_name)
         self._loop = asyncio.get_running_loop()
         self._connections: set[network.Connection] = set()
         self.is_closed = False
+
+    async def with_client(self, address: Address, work: Callable[[Client], T]) -> T:
+        """Run `work` on the thread. `address` is that of this node for other brokers."""
+
+        def run() -> T:
+            with closing(OwnClient(self, address, self._services)) as client:
+                return work(client)
+
+        return await asyncio.wrap_future(self._thread.submit(run))
 
     def open(self) -> socket.socket:
         """Open a connection to this node, and return the client's socket. Call it from outside the event loop."""
@@ -75,6 +88,7 @@ class OwnConnections:
         self.is_closed = True
         for connection in list(self._connections):
             connection.abort()
+        self._thread.shutdown(wait=False)
 
     def admit(self, connection: network.Connection) -> bool:
         connection.session.is_internal = True

@@ -12,9 +12,9 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from millstream.broker.client.acls import EVERYTHING, describe_entries, row_of
+from millstream.broker.client.acls import EVERYTHING, describe_entries, only
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, ignoring
 from millstream.broker.client.quotas import Entity, describe_quotas
 from millstream.broker.extensions.setup.access import ACLS_PER_REQUEST, acl_change, entity_name
 from millstream.broker.extensions.setup.applying import COMPARE_INTERVAL_S
@@ -22,9 +22,8 @@ from millstream.broker.extensions.setup.description import Setup
 from millstream.broker.extensions.setup.plan import Change
 from millstream.broker.operations.access import AccessChange
 from millstream.broker.platform.real_time import monotonic_s
-from millstream.broker.security import AclEffect
-from millstream.protocol import ErrorCode, KafkaError
-from millstream.protocol.messages.acls import DeleteAclsFilter
+from millstream.broker.security import AclEffect, AclFilter
+from millstream.protocol import ErrorCode
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +31,7 @@ class Extras:
     """The deletions of extra quotas and ACLs, in the order in which they are made."""
 
     quotas: dict[Change, tuple[Entity, str]]
-    acls: dict[Change, DeleteAclsFilter]
+    acls: dict[Change, AclFilter]
 
     @property
     def changes(self) -> list[Change]:
@@ -72,21 +71,12 @@ def _extra_quotas(client: Client, setup: Setup) -> dict[Change, tuple[Entity, st
     return {change: found[change] for change in sorted(found, key=str)}
 
 
-def _extra_acls(client: Client, setup: Setup) -> dict[Change, DeleteAclsFilter]:
-    try:
-        present = describe_entries(client, EVERYTHING)
-    except KafkaError as error:
-        if error.code is not ErrorCode.SECURITY_DISABLED:
-            raise
-        return {}
-    principals = {f"User:{name}" for name in setup.users}
-    wanted = {frozenset(row_of(acl).items()) for acl in setup.acls}
-    found = {
-        acl_change("delete", row): exact
-        for row, exact in present
-        if row["principal"] in principals and frozenset(row.items()) not in wanted
-    }
-    return dict(sorted(found.items(), key=lambda each: (each[1].permission_type == AclEffect.DENY, str(each[0]))))
+def _extra_acls(client: Client, setup: Setup) -> dict[Change, AclFilter]:
+    principals, present = {f"User:{name}" for name in setup.users}, set()
+    with ignoring(ErrorCode.SECURITY_DISABLED):
+        present = {each for each in describe_entries(client, EVERYTHING) if each.principal in principals}
+    found = {acl_change("delete", each): each for each in present.difference(map(only, setup.acls))}
+    return dict(sorted(found.items(), key=lambda each: (each[1].effect == AclEffect.DENY, str(each[0]))))
 
 
 def _wait_until_deleted(client: Client, deleted: Sequence[Change], find: Callable[[], Collection[Change]]) -> None:

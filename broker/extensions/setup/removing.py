@@ -13,8 +13,8 @@ from millstream.broker.client.users import describe_users
 from millstream.broker.extensions.setup.description import Setup
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.operations.access import AccessChange
-from millstream.broker.operations.settings import settings_change
-from millstream.broker.operations.topics import deletion
+from millstream.broker.operations.settings import SettingsChange
+from millstream.broker.operations.topics import Deletion
 from millstream.protocol.config_numbers import ResourceType
 
 
@@ -44,12 +44,12 @@ def remove_settings(client: Client, image: MetadataImage, setup: Setup) -> None:
         wanted = setup.groups[name].settings if kind is ResourceType.GROUP and name in setup.groups else {}
         others = [key for key in image.resource_configs(kind, name) if key not in wanted]
         if others:
-            settings_change(kind, name, Alterations(delete=others)).apply(client)
+            SettingsChange(kind=kind, resource=name, alterations=Alterations(delete=others)).apply(client)
 
 
 def remove_topics(client: Client, image: MetadataImage, topics: Sequence[str]) -> None:
     """Delete these topics, and then all mirrors, which would create theirs again."""
     if topics:
-        deletion(topics).apply_all(client)
+        Deletion(topics=topics).apply_all(client)
     for name in image.mirrors:
         send_command(client, DeleteMirror(name), Outcome)

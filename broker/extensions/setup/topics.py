@@ -10,7 +10,7 @@ from functools import partial
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import Alterations, describe_many_configs
-from millstream.broker.client.errors import Unreachable, check
+from millstream.broker.client.errors import Unreachable, check, ignoring
 from millstream.broker.config.group_configs import ACCEPTED_GROUP_DEFINITIONS, DEAD_LETTER_QUEUE
 from millstream.broker.config.topic_configs import REMOVED_TOPIC_SETTINGS, TOPIC_DEFINITIONS
 from millstream.broker.extensions.setup.description import Group, Setting, Setup, SetupError, Topic, suggestion
@@ -103,13 +103,13 @@ def _plan_new(plan: Plan, new: NewTopics, topic: Topic) -> TopicState:
     settings = _settings_of_new(topic)
     plan.partition_counts[topic.name] = topic.partitions.number if topic.partitions else 1
     state = TopicState(0, plan.partition_counts[topic.name], settings)
-    with _refused(topic, TOPIC_DEFINITIONS), _unless(ErrorCode.TOPIC_ALREADY_EXISTS):
+    with _refused(topic, TOPIC_DEFINITIONS), ignoring(ErrorCode.TOPIC_ALREADY_EXISTS):
         result = new.create(topic.name, validate_only=True)
         defaults = {each.name: each.value for each in result.configs or ()}
         state = TopicState(0, max(state.partitions, result.num_partitions), {**defaults, **settings})
 
     def make() -> bool:
-        with _refused(topic, TOPIC_DEFINITIONS), _unless(ErrorCode.TOPIC_ALREADY_EXISTS):
+        with _refused(topic, TOPIC_DEFINITIONS), ignoring(ErrorCode.TOPIC_ALREADY_EXISTS):
             new.create(topic.name, validate_only=False)
             return True
         return False
@@ -264,7 +264,7 @@ def _plan_settings(plan: Plan, client: Client, owner: Topic | Group, described: 
 def _harmless_part(client: Client, change: SettingsChange) -> SettingsChange | None:
     """None if nothing is left, or if the rest is valid and harmless only together with the deleting settings."""
     rest = {name: text for name, text in change.alterations.set.items() if name not in change.deleting}
-    with _unless(ErrorCode.INVALID_CONFIG):
+    with ignoring(ErrorCode.INVALID_CONFIG):
         if rest and not (found := plan_settings(client, change.kind, change.resource, Alterations(set=rest))).deleting:
             return found
     return None
@@ -321,13 +321,3 @@ def _refused(owner: Topic | Group, known: Collection[str]) -> Iterator[None]:
             place = (counts.get(error.code) or owner).place
         with refused_at(place):
             raise KafkaError(error.code, message) from None
-
-
-@contextmanager
-def _unless(code: ErrorCode) -> Iterator[None]:
-    """Suppress a KafkaError with this code."""
-    try:
-        yield
-    except KafkaError as error:
-        if error.code is not code:
-            raise

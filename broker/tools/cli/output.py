@@ -107,13 +107,14 @@ def show_rows(rows: Sequence[Row], *, columns: Mapping[str, str], as_json: bool,
         _show_plain_table(rows, columns)
 
 
-def warn(sentence: str) -> None:
-    say(f"Warning: {with_full_stop(sentence)}")
+def warn(*sentences: str) -> None:
+    say(*(f"Warning: {with_full_stop(each)}" for each in sentences))
 
 
-def say(message: str) -> None:
-    """Print a message of one line to stderr."""
-    print(plain_text(message), file=sys.stderr)
+def say(*messages: str) -> None:
+    """Print messages to stderr, each as one line."""
+    for message in messages:
+        print(plain_text(message), file=sys.stderr)
 
 
 def say_no_effect(option: str, reason: str) -> None:

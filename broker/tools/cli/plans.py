@@ -10,8 +10,7 @@ from millstream.broker.tools.cli.output import say
 
 
 def say_effect(plan: Plan) -> None:
-    for sentence in (*plan.losses, *plan.counts, *plan.notes):
-        say(sentence)
+    say(*plan.losses, *plan.counts, *plan.notes)
 
 
 def ask_at_terminal(plan: Plan, *, yes: bool) -> None:

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 
 from millstream.broker.client.client import Bootstrap, Client
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, ignoring
 from millstream.broker.client.reassignments import fenced_brokers, reassignments
 from millstream.broker.client.sizes import replica_sizes
 from millstream.broker.config import BrokerConfig
@@ -32,7 +32,7 @@ from millstream.broker.tools.cli.app import exit_code_of
 from millstream.broker.tools.cli.node_log import log_to_stderr
 from millstream.broker.tools.cli.output import counted
 from millstream.broker.tools.processes.child import connect_to_parent
-from millstream.protocol import KafkaError, TopicPartition
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 
 logger = logging.getLogger(__name__)
@@ -230,8 +230,5 @@ def remove_nodes(client: Client, leaving: Sequence[int]) -> None:
         if used := set(replicas) & set(leaving):
             raise ClientError(f"partition {key[0]}-{key[1]} was placed on node {min(used)}, and has to move first")
     for node in leaving:
-        try:
-            Unregistration(title=f"Remove process {node}", node=node).apply(client)
-        except KafkaError as error:
-            if error.code is not ErrorCode.BROKER_ID_NOT_REGISTERED:
-                raise
+        with ignoring(ErrorCode.BROKER_ID_NOT_REGISTERED):
+            Unregistration(node=node).apply(client)

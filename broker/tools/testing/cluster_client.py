@@ -92,9 +92,9 @@ class ClusterClient:
 
     def delete_topic(self, topic: str) -> None:
         """Delete a topic with its records: `cluster.delete_topic("orders")`."""
-        from millstream.broker.operations.topics import deletion
+        from millstream.broker.operations.topics import Deletion
 
-        self._ask(deletion([topic]).apply_all)
+        self._ask(Deletion(topics=[topic]).apply_all)
 
     def produce(
         self,

@@ -6,7 +6,7 @@ from contextlib import closing
 from os import PathLike
 
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
-from millstream.broker.extensions.setup import SetupError, apply_setup, read_setup
+from millstream.broker.extensions.setup import SetupError, Target, apply_setup, read_setup
 from millstream.broker.extensions.setup.access import check_administrators
 from millstream.broker.tools.cli.variables_for_tests import registry_login, with_login
 from millstream.broker.tools.testing.arguments import warn
@@ -24,7 +24,7 @@ def apply_to_running(path: str | PathLike[str], cluster: ClusterClient) -> None:
         registry = with_login(cluster.schema_registry.partition(",")[0], registry_login(cluster.client_settings))
         with closing(Client(bootstrap)) as client:
             losses = check_administrators(client, setup)
-        outcome = apply_setup(setup, bootstrap, registry=registry or None)
+            outcome = apply_setup(setup, Target.of(client, setup, registry))
     except SetupError as error:
         advice = ". If the file has ACLs, schemas or password variables, also pass it to `cluster run --setup`"
         raise ClusterError(f"{error}{advice if isinstance(cluster, Cluster) else ''}") from None

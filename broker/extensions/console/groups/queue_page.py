@@ -45,7 +45,7 @@ from millstream.broker.metadata import name_some
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.queues import plan_pause
-from millstream.broker.operations.redrives import Choice, Redrive, plan_redrive, redrive
+from millstream.broker.operations.redrives import Choice, Redrive, plan_redrive
 from millstream.broker.schemas.values.framing import schema_names
 from millstream.broker.security import DESCRIBE_GROUP, READ_TOPIC
 from millstream.broker.text.printing import count_text
@@ -183,9 +183,10 @@ class Redriver:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"group {group} does not keep its failed jobs")
         visitor.require(READ_TOPIC, topic)
         limit = 1 if wanted else whole_number(form, "count", RETURNED_MAX)
-        plan = redrive(group, topic, Choice(name=wanted, limit=RETURNED_MAX if limit is None else limit))
+        choice = Choice(name=wanted, limit=RETURNED_MAX if limit is None else limit)
+        plan = Redrive(group=group, queue=topic, choice=choice)
         if is_from_page(form):
-            count = partial(plan_redrive, group=group, queue=topic, choice=plan.choice, listed_max=0)
+            count = partial(plan_redrive, group=group, queue=topic, choice=choice, listed_max=0)
             plan = await run_operation(visitor, count, CLIENT_TIMEOUT_S)
             # The confirmation posts the number that it has shown, so jobs that fail meanwhile stay.
             confirm({**form, "count": str(plan.count)}, await _redrive_effect(visitor, plan, groups))

@@ -24,7 +24,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     titled,
 )
 from millstream.broker.network.http import HttpError
-from millstream.broker.operations.settings import plan_settings, settings_change
+from millstream.broker.operations.settings import SettingsChange, plan_settings
 from millstream.broker.text.amounts import plain_duration
 from millstream.protocol.config_numbers import ResourceType
 
@@ -57,7 +57,7 @@ class SettingChange:
             raise Unchanged(f"{self.name} has this value already")
 
     async def send(self, visitor: Visitor, warn: Callable[[str], None] | None = None) -> None:
-        change = settings_change(self.kind, self.resource, self._alterations())
+        change = SettingsChange(kind=self.kind, resource=self.resource, alterations=self._alterations())
         await run_operation(visitor, partial(change.apply, warn=warn))
 
     async def confirm(self, visitor: Visitor, form: Form, place: str, inherited: Mapping[str, str] = {}) -> None:

@@ -23,7 +23,7 @@ from millstream.broker.extensions.console.topics.settings import SettingChange
 from millstream.broker.metadata import TopicImage, name_some
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.settings import warn_of_settings
-from millstream.broker.operations.topics import BROKER_DEFAULT, Deletion, NewTopic, deletion, plan_deletion, plan_growth
+from millstream.broker.operations.topics import BROKER_DEFAULT, Deletion, NewTopic, plan_deletion, plan_growth
 from millstream.broker.security import CREATE_TOPIC
 from millstream.broker.text.amounts import plain_duration
 from millstream.protocol.config_numbers import ResourceType
@@ -69,7 +69,7 @@ async def change_topic_setting(visitor: Visitor, topic: TopicImage, form: Form, 
 
 
 async def delete_topic(visitor: Visitor, topic: TopicImage, form: Form, groups: GroupReader, warn: Warn) -> None:
-    plan = deletion([topic.name])
+    plan = Deletion(topics=[topic.name])
     if is_from_page(form):
         plan = await run_operation(visitor, partial(plan_deletion, topics=[topic.name]))
         confirm(form, await _deletion_effect(visitor, topic, plan, groups))

@@ -16,7 +16,7 @@ from itertools import islice, zip_longest
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log, ProducedCopies
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, ignoring
 from millstream.broker.client.mirrors import Skipped
 from millstream.broker.event_loop.task_failures import note_failure, note_success
 from millstream.broker.extensions.mirrors.outgoing.offsets import PartitionOffsets, read_current_table
@@ -144,13 +144,10 @@ class Translator:
             Log(self._own, partition),
             Log(self._target, (self._settings.target_name(partition[0]), partition[1])),
         )
-        try:
+        with ignoring(ErrorCode.OFFSET_OUT_OF_RANGE):
             translated, is_exact = _follow(
                 here, before.source + before.records, offset, there, translated, after.target
             )
-        except KafkaError as error:
-            if error.code is not ErrorCode.OFFSET_OUT_OF_RANGE:
-                raise
         if not is_exact:
             why = f"the two sides have other records before it by now. A group gets some again, from {translated} on"
             self._skip("offset", f"{offset} in {here}", why)

@@ -13,7 +13,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log, end_alike
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.consumer import fetch_batch
-from millstream.broker.client.errors import check
+from millstream.broker.client.errors import check, ignoring
 from millstream.broker.client.offsets import list_offsets
 from millstream.broker.client.topics import add_partitions, create_topic
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
@@ -107,11 +107,8 @@ def ensure_topic(target: Client, name: str, partitions: int, configs: Mapping[st
     """Create a topic, unless another site is quicker. Returns its number of partitions.
 
     With -1 `partitions`, the target's default applies. Raises ClientError or KafkaError."""
-    try:
+    with ignoring(ErrorCode.TOPIC_ALREADY_EXISTS):
         prepare_topic(target, name, partitions, None, configs)
-    except KafkaError as error:
-        if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
-            raise
     return target.retry(lambda: _require_leaders(target, name, 1))
 
 

@@ -9,6 +9,7 @@ import msgspec
 
 from millstream.broker.client.acls import EVERYTHING, Row, describe_acls, row_of
 from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ignoring
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.sync.remarks import Skip, name_first
 from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource, host_problem, word_of
@@ -47,12 +48,9 @@ def _name_of(row: Row) -> str:
 def _entries(client: Client) -> list[Row]:
     if ApiKey.DESCRIBE_ACLS not in client.any().api_versions:
         return []
-    try:
+    with ignoring(ErrorCode.SECURITY_DISABLED):
         return describe_acls(client, EVERYTHING)
-    except KafkaError as error:
-        if error.code is not ErrorCode.SECURITY_DISABLED:
-            raise
-        return []
+    return []
 
 
 def _known(rows: list[Row]) -> set[Acl]:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ignoring
 from millstream.broker.client.groups import list_groups
 from millstream.broker.client.offsets import HAS_MEMBERS, CommittedOffset, commit_each, committed_in_full, list_offsets
 from millstream.broker.client.share_groups import SharePosition, set_start_offsets, share_offsets, share_positions
@@ -107,12 +108,9 @@ class GroupCopier:
                 self.skip(FINISHED_JOBS, "of {} in {}-{}".format(group, *one), why_repeated(position))
         if not offsets:
             return
-        try:
+        known = {}
+        with ignoring(ErrorCode.GROUP_ID_NOT_FOUND):
             known = {one: each.start for one, each in share_offsets(target, group).items() if each.start is not None}
-        except KafkaError as error:
-            if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
-                raise
-            known = {}
         if changes := self._forward(group, offsets, known, target):
             set_start_offsets(target, group, changes)
 

@@ -24,7 +24,7 @@ from functools import cached_property
 from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log, ProducedCopies, has_same_content
 from millstream.broker.client.configs import describe_topics_configs
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, ignoring
 from millstream.broker.client.groups import list_groups
 from millstream.broker.client.mirrors import TABLE_TOPIC, Skipped
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
@@ -411,12 +411,9 @@ def _offsets(
     """A group's position in each partition of `topics`.
 
     The offsets of a consumer group are given as a `SharePosition` with no finished records after the start."""
-    try:
+    with ignoring(ErrorCode.GROUP_ID_NOT_FOUND):
         if is_share:
             return share_positions(client, group, topics)
         committed = committed_offsets(client, group).items()
         return {one: SharePosition(offset, 0) for one, offset in committed if one[0] in topics}
-    except KafkaError as error:
-        if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
-            raise
-        return {}
+    return {}

@@ -19,13 +19,13 @@ from millstream.broker.client.acls import (
 )
 from millstream.broker.client.client import Client
 from millstream.broker.operations.access import AccessChange
-from millstream.broker.security import CLUSTER_NAME, AclEffect, Operation, PatternType, Resource, word_of
+from millstream.broker.security import CLUSTER_NAME, AclEffect, AclFilter, Operation, PatternType, Resource, word_of
 from millstream.broker.tools.cli.admin.access_changes import AS_WRITTEN, AsWritten, Lockout, change_access
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import Json, with_options
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say_no_effect, show_result, show_rows
-from millstream.protocol.messages.acls import ANY, MATCH, DeleteAclsFilter
+from millstream.protocol.messages.acls import ANY, MATCH
 
 app = typer.Typer(
     cls=KafkaGroup, no_args_is_help=True, help="List, create and delete access control entries: who may do what."
@@ -285,19 +285,11 @@ def _filters(
     whom: Sequence[Whom],
     operations: Sequence[int],
     pattern: Pattern,
-) -> list[DeleteAclsFilter]:
+) -> list[AclFilter]:
     """A filter for each combination of resource, principal and operation. An empty argument matches everything."""
     named: Sequence[tuple[int, str | None]] = resources or [(ANY, None)]
     return [
-        DeleteAclsFilter(
-            resource_type_filter=resource,
-            resource_name_filter=name,
-            pattern_type_filter=_PATTERNS[pattern],
-            principal_filter=principal,
-            host_filter=host,
-            operation=operation,
-            permission_type=effect,
-        )
+        AclFilter(resource, _PATTERNS[pattern], name, principal, host, operation, effect)
         for (resource, name), (effect, principal, host), operation in product(
             named, whom or [(ANY, None, None)], operations or [ANY]
         )

@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.extensions.setup import Change, SetupError, apply_setup, plan_setup, read_setup
+from millstream.broker.extensions.setup import Change, SetupError, Target, apply_setup, plan_setup, read_setup
 from millstream.broker.extensions.setup.access import check_administrators
 from millstream.broker.extensions.setup.pruning import find_extras, prune
 from millstream.broker.extensions.setup.topics import accepting_loss
@@ -61,7 +61,7 @@ def apply(
     if setup.schemas and not (schema_registry := schema_registry or registry_of_test(client)):
         reason = "schemas need the address of the registry: add --schema-registry URL, such as http://127.0.0.1:8081"
         raise SetupError(next(iter(setup.schemas.values())).place, reason)
-    extras = find_extras(client, setup)
+    target, extras = Target.of(client, setup, schema_registry), find_extras(client, setup)
     for loss in check_administrators(client, setup, list(extras.acls.values()) if prunes else ()):
         warn(loss)
     deletions, left = (extras.changes, []) if prunes else ([], extras.changes)
@@ -73,12 +73,12 @@ def apply(
             show(str(change))
 
     if dry_run:
-        outcome = plan_setup(setup, client.bootstrap, registry=schema_registry)
+        outcome = plan_setup(setup, target)
         for change in (*outcome.changes, *deletions):
             report(change)
     else:
         try:
-            outcome = apply_setup(setup, client.bootstrap, registry=schema_registry, on_change=report)
+            outcome = apply_setup(setup, target, report)
             if prunes:
                 prune(client, setup, extras, report)
         except BaseException:
@@ -87,8 +87,7 @@ def apply(
             raise
         for topic in dict.fromkeys(change.name for change in made if change.kind == "topic"):
             warn_of_settings(client, topic, warn)
-    for warning in outcome.warnings:
-        warn(warning)
+    warn(*outcome.warnings)
     if as_json:
         extra = [{"kind": each.kind, "name": each.name, "detail": each.detail} for each in left]
         found = {"changes": list(map(asdict, made)), "extra": extra, "conflicts": outcome.conflicts}

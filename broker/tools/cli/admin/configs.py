@@ -170,7 +170,7 @@ def alter(
       millstream configs alter group billing --set consumer.session.timeout.ms=60000
       millstream configs alter logger 1 --set millstream.broker.network=DEBUG
     """
-    from millstream.broker.operations.settings import plan_settings, settings_change
+    from millstream.broker.operations.settings import SettingsChange, plan_settings
 
     alterations = Alterations(
         set=parse_settings(set_ or [], option="--set"),
@@ -181,8 +181,9 @@ def alter(
     count = len(alterations.entries())
     if not count:
         raise typer.BadParameter("no change given: use --set, --delete, --append or --subtract")
-    wish = _TYPES[kind], name, alterations
-    plan = plan_settings(client, *wish) if validate_only or not current_tool() else settings_change(*wish)
+    plan = SettingsChange(kind=_TYPES[kind], resource=name, alterations=alterations)
+    if validate_only or not current_tool():
+        plan = plan_settings(client, plan.kind, name, alterations)
     if plan.losses and not current_tool():
         ask_at_terminal(plan, yes=yes or validate_only)
     if not validate_only:

@@ -173,8 +173,7 @@ def unregister(
         warn(loss)
     plan.apply(client)
     say(f"Node {node} was removed from the cluster.")
-    for note in plan.notes:
-        warn(note)
+    warn(*plan.notes)
 
 
 @app.command("start")
@@ -229,8 +228,7 @@ def start(
         is_secure=secure,
         has_console=True,
     )
-    for warning in cluster.warnings:
-        warn(warning)
+    warn(*cluster.warnings)
     console = Console(cluster, reads_terminal=sys.stdin.isatty())
     try:
         cluster.start(cluster.node_ids)

@@ -15,6 +15,7 @@ from millstream.broker.client.errors import TimedOut
 from millstream.broker.client.quorum import describe_quorum
 from millstream.broker.client.reassignments import FENCED_BROKERS_MIN_VERSION, running_moves
 from millstream.broker.client.releases import features_of_reachable, known_releases
+from millstream.broker.config import MIN_ISR
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
 from millstream.broker.health.findings import ALL, HEALTH_TAG, Finding, Kind, findings_in, worst_first
@@ -24,8 +25,6 @@ from millstream.broker.metadata import METADATA_VERSION, BrokerRegistration, Met
 from millstream.protocol import ApiKey, KafkaError
 from millstream.protocol.messages.cluster import DescribeClusterRequest, DescribeClusterResponse
 from millstream.protocol.messages.metadata import MetadataResponse
-
-MIN_ISR = "min.insync.replicas"
 
 
 @dataclass(frozen=True, slots=True)

@@ -199,8 +199,7 @@ def run_with_cluster(
             is_secure=is_secure,
             is_for_tests=True,
         )
-        for warning in cluster.warnings:
-            warn(warning)
+        warn(*cluster.warnings)
         try:
             cluster.start(cluster.node_ids)
             status = _status_after_signal(wake) or _run(command, cluster, settings, wake)

@@ -62,8 +62,7 @@ class PlainScreen:
             lines += _summaries(hidden, state.internal)
         if lines != self._shown:
             self._shown = lines
-            for line in lines:
-                say(line)
+            say(*lines)
 
     def add_message(self, message: str) -> None:
         say(message)

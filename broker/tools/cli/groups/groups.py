@@ -262,8 +262,7 @@ def _show_offsets(description: GroupDescription, rows: list[Row], queue: Queue |
         rows, columns=columns, as_json=False, empty="The group has no committed offsets and no assigned partitions."
     )
     for (topic, index), offset in sorted(queue.partitions.items()) if queue is not None else ():
-        for sentence in sentences(topic, index, offset):
-            show(sentence)
+        show(*sentences(topic, index, offset))
 
 
 def _show_uncommitted(group: GroupDescription, rows: list[Row], uncommitted: Uncommitted) -> None:

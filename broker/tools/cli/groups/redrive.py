@@ -10,7 +10,6 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import is_share_group
-from millstream.broker.operations import redrives
 from millstream.broker.operations.dead_letters import DeadLetter
 from millstream.broker.operations.redrive_progress import Interrupted
 from millstream.broker.operations.redrives import Choice, Redrive, plan_redrive
@@ -70,15 +69,14 @@ def redrive(
         limit=limit,
     )
     if execute:
-        _give_back(client, redrives.redrive(group, queue, choice), as_json=as_json)
+        _give_back(client, Redrive(group=group, queue=queue, choice=choice), as_json=as_json)
         return
     plan = plan_redrive(client, group, queue, choice)
     _report(plan.interrupted)
     is_filtered = bool(topic) or key is not None or reason is not None
     empty = f"No dead letters of {group} match." if is_filtered else f"No dead letters of {group} are left."
     show_rows([_row(letter) for letter in plan.letters], columns=COLUMNS, as_json=as_json, empty=empty)
-    for note in plan.notes:
-        say(note)
+    say(*plan.notes)
     if plan.accepted and not as_json:
         say(f"This was a dry run. To give back {counted(plan.accepted, 'record')}, add --execute.")
 

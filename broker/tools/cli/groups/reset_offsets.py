@@ -99,8 +99,7 @@ def reset_offsets(
                 raise NoOffsets(f"the file has no offsets for group {group}")
             partitions = named_partitions(client, topic) if topic else None
             resets.append(plan_reset(client, group, wanted, partitions, share=share))
-            for warning in resets[-1].warnings:
-                warn(warning)
+            warn(*resets[-1].warnings)
         except NoOffsets as error:
             if not all_groups and not (all_topics and imitated_tool()):
                 raise

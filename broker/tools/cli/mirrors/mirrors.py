@@ -105,5 +105,4 @@ def delete(client: Client, name: Name, dry_run: DryRun = False) -> None:
     outcome = send_command(client, DeleteMirror(name, dry_run), Outcome)
     deleted, kept = ("This would delete", "keep") if dry_run else ("Deleted", "kept")
     say(f"{deleted} {name}, and {kept} {counted(len(outcome.topics), 'topic')} with all records.")
-    for message in [*outcome.messages, *late]:
-        say(message)
+    say(*outcome.messages, *late)

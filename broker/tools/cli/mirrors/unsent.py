@@ -30,8 +30,7 @@ def skip(
     [(topic, numbers)] = parse_partitions([partition]).items()
     if numbers is None or len(numbers) != 1:
         raise typer.BadParameter(f"{partition!r} must name one partition, such as {topic}:0")
-    for message in send_command(client, SkipRecords(name, topic, numbers[0], offset), Outcome).messages:
-        say(message)
+    say(*send_command(client, SkipRecords(name, topic, numbers[0], offset), Outcome).messages)
 
 
 def accept_loss(client: Client, name: Name) -> None:
@@ -42,6 +41,5 @@ def accept_loss(client: Client, name: Name) -> None:
     Example: millstream mirrors accept-loss up
     """
     outcome = send_command(client, AcceptLoss(name), Outcome)
-    for message in outcome.messages:
-        say(message)
+    say(*outcome.messages)
     say("Accepted the loss." if outcome.topics else f"{name} has no new loss.")

@@ -20,12 +20,12 @@ import typer
 
 from millstream.broker.text.exact_json import parse_json
 from millstream.broker.text.files import TextFileError, read_text_file
+from millstream.broker.text.topic_names import TOPIC_NAME_LENGTH_MAX
 
 VERSION = 1
 # The entry in a partition's "log_dirs" that lets the broker choose the data directory.
 ANY_DIRECTORY = "any"
 SHOWN_LENGTH_MAX = 200
-TOPIC_NAME_LENGTH_MAX = 249
 
 
 def read_replicas(path: str) -> dict[tuple[str, int], list[int]]:

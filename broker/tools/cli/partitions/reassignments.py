@@ -13,7 +13,7 @@ from typing import Annotated
 
 import typer
 
-from millstream.broker.client.client import Client
+from millstream.broker.client.client import Client, partitions_in
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.reassignments import reassignments, running_moves
 from millstream.broker.client.sizes import check_directories
@@ -156,12 +156,7 @@ def list_moves(client: Client) -> None:
 
 def _replicas(client: Client, partitions: Collection[TopicPartition]) -> dict[TopicPartition, list[int]]:
     """The present replicas of those partitions that exist."""
-    return {
-        key: partition.replica_nodes
-        for topic in client.topics(None)
-        for partition in topic.partitions
-        if (key := (topic.name or "", partition.partition_index)) in partitions
-    }
+    return {key: each.replica_nodes for key, each in partitions_in(client.topics(None)).items() if key in partitions}
 
 
 def _names(partitions: Sequence[TopicPartition]) -> str:

@@ -12,7 +12,7 @@ from typing import Annotated
 
 import typer
 
-from millstream.broker.client.client import Client
+from millstream.broker.client.client import Client, partitions_in
 from millstream.broker.client.errors import UnknownTopic
 from millstream.broker.text.patterns import name_matcher
 from millstream.protocol import TopicPartition
@@ -103,10 +103,5 @@ def matching_partitions(client: Client, rules: str, *, internal: bool) -> list[T
     """The partitions that match one of rules such as `orders:0,web-.*:1-3`."""
     parts = [rule.partition(":") for rule in _LIST_COMMA.split(rules)]
     wanted = [(name_matcher(pattern_of(topic or ".*")), partition_range(numbers)) for topic, _, numbers in parts]
-    return sorted(
-        (topic.name or "", partition.partition_index)
-        for topic in client.topics(None)
-        if internal or not topic.is_internal
-        for partition in topic.partitions
-        if any(partition.partition_index in numbers and matches(topic.name or "") for matches, numbers in wanted)
-    )
+    found = partitions_in(topic for topic in client.topics(None) if internal or not topic.is_internal)
+    return sorted(one for one in found if any(one[1] in numbers and matches(one[0]) for matches, numbers in wanted))

@@ -11,12 +11,12 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
-from millstream.broker.client.errors import ClientError, UnknownTopic
+from millstream.broker.client.errors import ClientError, UnknownTopic, ignoring
 from millstream.broker.client.offsets import end_offsets, first_offsets, list_offsets
 from millstream.broker.client.reassignments import reassignments
 from millstream.broker.client.sizes import partition_sizes, topic_size
 from millstream.broker.operations.plan import Plan
-from millstream.broker.operations.topics import Growth, NewTopic, deletion, growth, plan_deletion, plan_growth, state_in
+from millstream.broker.operations.topics import Deletion, Growth, NewTopic, plan_deletion, plan_growth, state_in
 from millstream.broker.text.topic_names import name_some
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool
 from millstream.broker.tools.cli.kafka_tools.topics_output import Moves, show_creation, show_topics
@@ -305,14 +305,10 @@ def _id_text(topic: MetadataResponseTopic) -> str:
 
 def _moves(client: Client) -> Moves:
     """The running reassignments. Like Kafka's tool, assume none if the user may not list them."""
-    if ApiKey.LIST_PARTITION_REASSIGNMENTS not in client.retry(client.any).api_versions:
-        return {}
-    try:
-        return reassignments(client)
-    except KafkaError as error:
-        if error.code is not ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
-            raise
-        return {}
+    if ApiKey.LIST_PARTITION_REASSIGNMENTS in client.retry(client.any).api_versions:
+        with ignoring(ErrorCode.CLUSTER_AUTHORIZATION_FAILED):
+            return reassignments(client)
+    return {}
 
 
 def _overrides(configs: Iterable[DescribeConfigsResourceResult]) -> dict[str, str | None]:
@@ -380,7 +376,8 @@ def alter_topic(
     plans: list[Growth] = []
     for name in _existing(client, names) if if_exists else names:
         try:
-            plans.append(growth(name, partitions) if current_tool() else plan_growth(client, name, partitions))
+            plan = Growth(topic=name, count=partitions) if current_tool() else plan_growth(client, name, partitions)
+            plans.append(plan)
         except KafkaError as error:
             failures.append(error)
     _confirm_moving_keys([each for each in plans if each.moves_keys], yes=yes)
@@ -402,9 +399,9 @@ def _confirm_moving_keys(plans: list[Growth], *, yes: bool) -> None:
     losses = list(dict.fromkeys(loss for each in plans for loss in each.losses))
     if names := [each.topic for each in plans if each.strands_values]:
         losses.insert(0, f"Keys of {name_some(names)} would move to other partitions.")
-        ask_always(Plan(title="Add partitions", losses=losses), "move keys", yes=yes)
+        ask_always(Plan(losses=losses), "move keys", yes=yes)
     else:
-        ask_at_terminal(Plan(title="Add partitions", losses=losses), yes=yes)
+        ask_at_terminal(Plan(losses=losses), yes=yes)
 
 
 @app.command("delete", cls=KafkaCommand)
@@ -432,7 +429,7 @@ def delete_topics(
     topics = chosen_topics(client, topics, matching, internal=False, may_be_none=if_exists, needs_name=state_in)
     existing = {found.name or "" for found in client.topics(None)}
     wanted = [topic for topic in topics if topic in existing or not if_exists]
-    plan = deletion(wanted) if current_tool() else plan_deletion(client, wanted)
+    plan = Deletion(topics=wanted) if current_tool() else plan_deletion(client, wanted)
     if any(map(state_in, existing.intersection(wanted))):
         ask_always(plan, "delete state", yes=yes)
     elif plan.has_records:

@@ -21,7 +21,7 @@ from millstream.broker.client.connection import CLIENT_ID
 from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.quotas import alter_quotas
 from millstream.broker.client.resumable_producer import counts_of_leaders, write_once
-from millstream.broker.extensions.setup import apply_setup, read_setup
+from millstream.broker.extensions.setup import Target, apply_setup, read_setup
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.testing import ClusterClient
 from millstream.protocol.records import Record
@@ -173,9 +173,14 @@ def test_records_are_complete_when_partitions_wait_for_a_later_request(apply, br
 
 def race(broker, topic, count):
     """Returns the changes of all runs."""
+
+    def run():
+        with closing(Client(bootstrap_of(broker))) as client:
+            return apply_setup(setup := read_setup("s.yaml"), Target.of(client, setup, None))
+
     Path("s.yaml").write_text(setup_text(topic, 4))
     with ThreadPoolExecutor(count) as pool:
-        runs = [pool.submit(apply_setup, read_setup("s.yaml"), bootstrap_of(broker)) for _ in range(count)]
+        runs = [pool.submit(run) for _ in range(count)]
         return [change for each in runs for change in each.result().changes]
 
 
