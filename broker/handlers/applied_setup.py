@@ -14,12 +14,12 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, require
 from millstream.broker.handler_support.calls import call, forwarded
 from millstream.broker.metadata import SCHEMAS, stores_applied_setups
-from millstream.broker.metadata.applied_setups import DIGEST_BYTES, Entries, key_digest
+from millstream.broker.metadata.applied_setups import Entries, key_digest
 from millstream.broker.metadata.records import SetupSaltRecord
 from millstream.broker.network.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER, CLUSTER_ACTION, WRITE_TOPIC, Operation, Permission, Resource
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.internal import AppliedSetupRequest, AppliedSetupResponse
+from millstream.protocol.messages.internal import SETUP_DIGEST_BYTES, AppliedSetupRequest, AppliedSetupResponse
 
 # What a sender needs for an entry of a topic, by the third part of its key.
 _OF_TOPICS = {
@@ -64,7 +64,7 @@ def _permitted_entries(
     """All entries that count, and those of them that the sender has just applied."""
     entries, applied = {}, {}
     for entry in request.entries:
-        if len(entry.key) < 2 or len(entry.digest) != DIGEST_BYTES:
+        if len(entry.key) < 2 or len(entry.digest) != SETUP_DIGEST_BYTES:
             raise KafkaError(ErrorCode.INVALID_REQUEST, "an entry needs a kind, a name and a digest")
         if _may_change(services, context, *entry.key[:3]):
             key = key_digest(entry.key)

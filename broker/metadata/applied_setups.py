@@ -1,4 +1,4 @@
-"""Which entries of set-up files were applied to the cluster. `extensions/setup/applied_setup.py` defines the entries.
+"""Which entries of set-up files were applied to the cluster. `setup/entries.py` defines the entries.
 
 Only digests of keys and values are stored, and no request returns them. The cluster has the value that was applied
 last for each key, by any file. Each node has the entries that its file had at its last start. A start applies an entry
@@ -14,8 +14,7 @@ from dataclasses import dataclass, field, replace
 import msgspec
 
 from millstream.broker.metadata.records import AppliedEntriesRecord, SetupSaltRecord
-
-DIGEST_BYTES = 16
+from millstream.protocol.messages.internal import SETUP_DIGEST_BYTES
 
 # The digest of the value, by the digest of the key.
 Entries = Mapping[bytes, bytes]
@@ -68,4 +67,4 @@ class AppliedSetups:
 
 
 def key_digest(key: Sequence[str]) -> bytes:
-    return hashlib.sha256(msgspec.json.encode(key)).digest()[:DIGEST_BYTES]
+    return hashlib.sha256(msgspec.json.encode(key)).digest()[:SETUP_DIGEST_BYTES]

@@ -261,8 +261,11 @@ class ReadReplicaResponse(Response, api=PrivateApiKey.READ_REPLICA, versions=(0,
     aborted_transactions: Bytes = b""
 
 
+SETUP_DIGEST_BYTES = 16
+
+
 class SetupEntry(Struct):
-    # Such as ["user", "alice"]. `broker/extensions/setup/applied_setup.py` lists the keys.
+    # Such as ["user", "alice"]. `broker/setup/entries.py` lists the keys.
     key: Array[String] = field()
     # Of the value, with the salt of the response.
     digest: Bytes = b""

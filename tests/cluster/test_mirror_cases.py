@@ -25,8 +25,8 @@ from millstream.broker.client.mirrors import AlterMirror, ChangeTopics, DeleteMi
 from millstream.broker.client.offsets import CommittedOffset, commit_each, committed_offsets, list_offsets
 from millstream.broker.client.records import delete_records
 from millstream.broker.client.topics import add_partitions
-from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.mirrors.sync.group_offsets import GroupCopier
+from millstream.broker.operations.mirror_settings import parse_settings
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 

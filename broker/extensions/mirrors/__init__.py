@@ -9,7 +9,7 @@ Read `mirrors.py` first, then `incoming/link.py` and `incoming/mirrored_partitio
 
 | part | contents |
 |---|---|
-| `mirrors.py`, `settings.py` | the mirrors of a node, and their settings |
+| `mirrors.py` | the mirrors of a node. `operations/mirror_settings.py` has their settings |
 | `asking.py` | questions to the other nodes of this cluster |
 | `source.py`, `transfer_sizes.py` | requests to the other cluster, and how much is transferred at once |
 | `first_contact.py` | the checks before a new mirror copies, which wait while the other cluster does not answer |

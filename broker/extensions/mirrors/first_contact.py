@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from millstream.broker.controller.mirrors import Change, SetMirror
-from millstream.broker.extensions.mirrors.settings import NO_REGISTRY, MirrorSettings
 from millstream.broker.extensions.mirrors.sync.registries import (
     require_free_ids,
     require_registry,
@@ -17,6 +16,7 @@ from millstream.broker.extensions.mirrors.sync.registries import (
 )
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import Mirror
+from millstream.broker.operations.mirror_settings import NO_REGISTRY, MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError
 
 

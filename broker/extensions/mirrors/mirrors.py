@@ -19,12 +19,12 @@ from millstream.broker.extensions.mirrors.incoming.mirrored_partition import Mir
 from millstream.broker.extensions.mirrors.incoming.refresh import Refresher, runner_of
 from millstream.broker.extensions.mirrors.incoming.rewinder import Rewinder
 from millstream.broker.extensions.mirrors.outgoing.holds import Holds
-from millstream.broker.extensions.mirrors.settings import MirrorSettings, parse_settings, require_named_token
 from millstream.broker.extensions.mirrors.transfer_sizes import MirrorMemory
 from millstream.broker.handler_support import Services
 from millstream.broker.health.background import service_finding
 from millstream.broker.health.findings import Finding
 from millstream.broker.metadata import MetadataDelta, MetadataImage, Mirror
+from millstream.broker.operations.mirror_settings import MirrorSettings, parse_settings, require_named_token
 from millstream.broker.partition import Partition
 from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 from millstream.protocol.errors import ErrorCode, KafkaError

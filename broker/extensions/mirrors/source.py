@@ -12,8 +12,8 @@ from typing import Any, TypeVar
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Address, Connection
 from millstream.broker.client.errors import ClientError, HandshakeCut, NoBroker, TimedOut, Unreachable
-from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.sync.absences import Absences
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.broker.platform.cores import run_on_any_core
 from millstream.broker.security import Acl
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError

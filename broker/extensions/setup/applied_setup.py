@@ -1,19 +1,6 @@
 """Notes which entries of a set-up file were applied, so that a start applies only new and changed ones.
 
-`millstream apply` and nodes report the digests of these entries to the cluster (`metadata/applied_setups.py`):
-
-| key | value |
-|---|---|
-| topic, NAME | empty |
-| topic, NAME, partitions or replicas | the number |
-| topic, NAME, records | a digest of the seed data |
-| topic or group, NAME, setting, KEY | the value |
-| schema, SUBJECT | a digest of the schema and of those that it refers to |
-| schema, SUBJECT, compatibility | the level |
-| mirror, NAME, setting, KEY | the value, or its hash if it is a secret |
-| user, NAME | the mechanisms, and the password, hashed as for SCRAM |
-| acl, its fields | empty |
-| quota, KEY, the entity | the value |
+`setup/entries.py` defines them, and the cluster stores their digests (`metadata/applied_setups.py`).
 
 Below metadata.version 36, the cluster stores none. Each node then keeps its own entries, and moves them into the
 cluster at its first start at that level:
@@ -26,23 +13,20 @@ cannot tell an operator's change from a change of the file. So it only creates m
 
 from __future__ import annotations
 
-import hashlib
 import logging
 import secrets
-from collections.abc import Collection, Iterator, Mapping, Set
+from collections.abc import Collection, Mapping, Set
 from dataclasses import replace
-from typing import TypeAlias
 
 import msgspec
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import ClientError, check
-from millstream.broker.client.quotas import Entity
+from millstream.broker.client.errors import ClientError
 from millstream.broker.client.users import ITERATIONS_DEFAULT
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.node_settings import SETUP_FILE
-from millstream.broker.extensions.mirrors.settings import is_secret
-from millstream.broker.extensions.setup.description import RecordsFile, Setting, Setup, SetupError, Subject, Topic
+from millstream.broker.extensions.setup.description import Setting, Setup, Subject, Topic
+from millstream.broker.extensions.setup.entries import Key, acl_key, digests_of, entries_of, quota_key, report_entries
 from millstream.broker.metadata import (
     SCHEMAS,
     MetadataImage,
@@ -51,31 +35,21 @@ from millstream.broker.metadata import (
     settings_by_node,
     stores_applied_setups,
 )
-from millstream.broker.metadata.applied_setups import DIGEST_BYTES, key_digest
+from millstream.broker.metadata.applied_setups import key_digest
 from millstream.broker.metadata.rebuilt import is_rebuilt
-from millstream.broker.security import ITERATIONS_MAX, Acl
 from millstream.protocol import KafkaError
-from millstream.protocol.api_keys import PrivateApiKey
-from millstream.protocol.messages.internal import AppliedSetupRequest, AppliedSetupResponse, SetupEntry
+from millstream.protocol.messages.internal import SetupEntry
 from millstream.wal import Filesystem, StorageError, read_checked, write_checked
 
 logger = logging.getLogger(__name__)
 
 FILE_NAME = "applied-setup"
 
-Key: TypeAlias = tuple[str, ...]
-
 
 class _Stored(msgspec.Struct, frozen=True):
     cluster_id: str
     salt: bytes
     entries: list[tuple[Key, str]]
-
-
-def note_applied(client: Client, setup: Setup) -> None:
-    """Report that all of `setup` is applied, if the cluster stores that. Raises ClientError or KafkaError."""
-    if PrivateApiKey.APPLIED_SETUP in client.retry(client.any).api_versions and (salt := _report(client, [])):
-        _report(client, [SetupEntry(key=list(key), digest=digest) for key, digest in _digests(setup, salt).items()])
 
 
 class AppliedSetup:
@@ -96,13 +70,13 @@ class AppliedSetup:
         self._setup, self._filesystem, self._node_id, self._image = setup, filesystem, config.node_id, image
         self._path = f"{config.data_directory}/{FILE_NAME}"
         cluster = image.applied_setups
-        self._digests = _digests(setup, cluster.salt) if cluster.salt else {}
+        self._digests = digests_of(setup, cluster.salt) if cluster.salt else {}
         known = {key for key, digest in self._digests.items() if cluster.has(self._node_id, key_digest(key), digest)}
         self._wanted = set(self._digests)
         if self._node_id not in cluster.of_nodes:
             self._own = self._read(former)
             self._own_salt = secrets.token_bytes(16) if self._own is None else self._own.salt
-            self._own_values = dict(_entries(setup, self._own_salt, ITERATIONS_DEFAULT))
+            self._own_values = dict(entries_of(setup, self._own_salt, ITERATIONS_DEFAULT))
             self._wanted = set(self._own_values)
             if self._own is not None:
                 known |= {key for key, value in self._own.entries if self._own_values.get(key) == value}
@@ -129,10 +103,10 @@ class AppliedSetup:
         quotas = {
             entity: replace(quota, values=values)
             for entity, quota in setup.quotas.items()
-            if (values := {key: it for key, it in quota.values.items() if _quota_key(entity, key) in changed})
+            if (values := {key: it for key, it in quota.values.items() if quota_key(entity, key) in changed})
         }
         users = {name: user for name, user in setup.users.items() if ("user", name) in changed}
-        acls = {acl: place for acl, place in setup.acls.items() if _acl_key(acl) in changed}
+        acls = {acl: place for acl, place in setup.acls.items() if acl_key(acl) in changed}
         mirrors = {
             name: replace(mirror, settings=self._changed_settings("mirror", name, mirror.settings))
             if name in image.mirrors
@@ -158,13 +132,13 @@ class AppliedSetup:
 
     def _store_in_cluster(self, client: Client, keys: Set[Key]) -> None:
         stored = self._image.applied_setups.of_nodes.get(self._node_id)
-        self._digests = self._digests or _digests(self._setup, _report(client, []))
+        self._digests = self._digests or digests_of(self._setup, report_entries(client, []))
         digests = {key: digest for key, digest in self._digests.items() if key in keys}
         if stored != {key_digest(key): digest for key, digest in digests.items()}:
             entries = [
                 SetupEntry(key=list(key), digest=it, is_applied=key in self._changed) for key, it in digests.items()
             ]
-            _report(client, entries, self._node_id)
+            report_entries(client, entries, self._node_id)
         if self._filesystem.exists(self._path):
             self._filesystem.remove(self._path)
 
@@ -210,67 +184,6 @@ class AppliedSetup:
         stored = _Stored(self._image.cluster_id, self._own_salt, entries)
         if stored != self._own:
             write_checked(self._filesystem, self._path, msgspec.json.encode(stored))
-
-
-def _report(client: Client, entries: list[SetupEntry], node_id: int = -1) -> bytes:
-    """Returns the cluster's salt, or nothing if the cluster stores no entries."""
-    response = client.send_to_any(AppliedSetupRequest(node_id=node_id, entries=entries), AppliedSetupResponse)
-    check(response.error_code, response.error_message, about="cannot note what was applied")
-    return bytes(response.salt)
-
-
-def _digests(setup: Setup, salt: bytes) -> dict[Key, bytes]:
-    """With the most iterations that SCRAM allows, no digest tests a password faster than the user's credential."""
-    entries = _entries(setup, salt, ITERATIONS_MAX)
-    return {key: hashlib.sha256(salt + value.encode()).digest()[:DIGEST_BYTES] for key, value in entries}
-
-
-def _entries(setup: Setup, salt: bytes, iterations: int) -> Iterator[tuple[Key, str]]:
-    def hashed(secret: str, owner: str) -> str:
-        return hashlib.pbkdf2_hmac("sha256", secret.encode(), salt + owner.encode(), iterations).hex()
-
-    for name, topic in setup.topics.items():
-        yield ("topic", name), ""
-        for key, count in (("partitions", topic.partitions), ("replicas", topic.replicas)):
-            if count is not None:
-                yield ("topic", name, key), str(count.number)
-        if topic.records is not None:
-            yield ("topic", name, "records"), _digest_of_records(topic.records)
-        yield from ((("topic", name, "setting", key), each.value) for key, each in topic.settings.items())
-    for name, group in setup.groups.items():
-        yield from ((("group", name, "setting", key), each.value) for key, each in group.settings.items())
-    digests: dict[str, str] = {}
-    for name, subject in setup.schemas.items():
-        references = sorted((path, each, digests.get(each, "")) for path, each in subject.references.items())
-        digests[name] = hashlib.sha256(msgspec.json.encode([subject.type, subject.text, references])).hexdigest()
-        yield ("schema", name), digests[name]
-        if subject.compatibility is not None:
-            yield ("schema", name, "compatibility"), subject.compatibility
-    for name, user in setup.users.items():
-        yield ("user", name), " ".join([*sorted(user.mechanisms), hashed(user.password, name)])
-    for name, mirror in setup.mirrors.items():
-        for key, text in mirror.texts.items():
-            yield ("mirror", name, "setting", key), hashed(text, name) if is_secret(key) else text
-    yield from ((_acl_key(acl), "") for acl in setup.acls)
-    for entity, quota in setup.quotas.items():
-        yield from ((_quota_key(entity, key), str(value)) for key, value in quota.values.items())
-
-
-def _digest_of_records(file: RecordsFile) -> str:
-    try:
-        with open(file.path, "rb") as content:
-            return hashlib.file_digest(content, "sha256").hexdigest()
-    except OSError as error:
-        raise SetupError(file.place, f"cannot read {file.path}: {error.strerror}") from None
-
-
-def _acl_key(acl: Acl) -> Key:
-    kinds = (acl.effect, acl.operation, acl.resource, acl.pattern)
-    return "acl", *(each.name for each in kinds), acl.name, acl.principal, acl.host
-
-
-def _quota_key(entity: Entity, key: str) -> Key:
-    return "quota", str(key), *sorted(kind if name is None else f"{kind}={name}" for kind, name in entity)
 
 
 def _may_have_had_file(config: BrokerConfig, former: MetadataImage, image: MetadataImage) -> bool:

@@ -16,8 +16,8 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryClient
 from millstream.broker.client.users import is_password
 from millstream.broker.extensions.setup.access import PasswordCheck, plan_acls, plan_quotas, plan_users
-from millstream.broker.extensions.setup.applied_setup import note_applied
 from millstream.broker.extensions.setup.description import Setup
+from millstream.broker.extensions.setup.entries import note_applied
 from millstream.broker.extensions.setup.first_records import FirstRecords
 from millstream.broker.extensions.setup.mirrors import plan_mirrors
 from millstream.broker.extensions.setup.plan import Change, Outcome, Plan, Step

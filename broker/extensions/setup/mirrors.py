@@ -7,9 +7,9 @@ from functools import partial
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import Declared, DeclareMirror, send_command
-from millstream.broker.extensions.mirrors.settings import DEFINITIONS, is_secret
 from millstream.broker.extensions.setup.description import Mirror, SetupError
 from millstream.broker.extensions.setup.plan import Change, Plan, refused_at
+from millstream.broker.operations.mirror_settings import DEFINITIONS, is_secret
 from millstream.protocol.api_keys import PrivateApiKey
 
 _ADDRESS, _DIRECTION = "bootstrap.servers", "mirror.direction"

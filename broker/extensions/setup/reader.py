@@ -15,7 +15,6 @@ from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
 from millstream.broker.client.registry import LEVELS
 from millstream.broker.client.schema_files import SCHEMA_TYPES, schema_request
 from millstream.broker.config import ConfigError
-from millstream.broker.extensions.mirrors.settings import DEFINITIONS, is_secret, require_known
 from millstream.broker.extensions.record_files.formats import InputFormat
 from millstream.broker.extensions.setup.description import (
     AS_WRITTEN,
@@ -35,7 +34,7 @@ from millstream.broker.extensions.setup.description import (
 )
 from millstream.broker.extensions.setup.likely_mistakes import check_acl, check_variables, refuse, with_checked_subjects
 from millstream.broker.extensions.setup.yaml_tree import Node, read_tree
-from millstream.broker.metadata import is_internal
+from millstream.broker.operations.mirror_settings import DEFINITIONS, is_secret, require_known
 from millstream.broker.operations.partitioners import Partitioner
 from millstream.broker.security import (
     CLUSTER_NAME,
@@ -52,6 +51,7 @@ from millstream.broker.security import (
 from millstream.broker.security.client_config import portable_settings
 from millstream.broker.text.amounts import plain_duration
 from millstream.broker.text.files import read_text_file
+from millstream.broker.text.topic_names import is_internal
 
 PARTITIONS_MAX = 2**31 - 1
 REPLICAS_MAX = 2**15 - 1

@@ -14,8 +14,8 @@ from support.thread_node import NOW_MS, ThreadNode
 from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.client.offsets import offset_ranges
 from millstream.broker.client.producer import Producer
-from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.mirrors.verify.late_records import LateRecords
+from millstream.broker.operations.mirror_settings import parse_settings
 from millstream.broker.operations.old_records import HELD_BYTES_MAX, RetentionCheck, TooOld
 from millstream.broker.tools.cli.app import run
 

@@ -44,11 +44,6 @@ from millstream.broker.extensions.mirrors.incoming.refresh import (
     wanted_topics,
 )
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
-from millstream.broker.extensions.mirrors.settings import (
-    MirrorSettings,
-    matcher,
-    parse_settings,
-)
 from millstream.broker.extensions.mirrors.source import SourceMetadata, ask_once, read_metadata
 from millstream.broker.extensions.mirrors.sync.context import MirrorRun
 from millstream.broker.extensions.mirrors.sync.group_offsets import ONE_GROUP
@@ -63,6 +58,11 @@ from millstream.broker.extensions.mirrors.sync.registries import (
 )
 from millstream.broker.extensions.mirrors.verify.checks import Checks
 from millstream.broker.metadata import Mirror, MirrorState, name_some
+from millstream.broker.operations.mirror_settings import (
+    MirrorSettings,
+    matcher,
+    parse_settings,
+)
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 # How many topics an error names.

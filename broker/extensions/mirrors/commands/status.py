@@ -22,9 +22,9 @@ from millstream.broker.extensions.mirrors.asking import ask_status
 from millstream.broker.extensions.mirrors.incoming.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
 from millstream.broker.extensions.mirrors.outgoing.holds import led_offsets
-from millstream.broker.extensions.mirrors.settings import shown
 from millstream.broker.handler_support.other_nodes import other_nodes
 from millstream.broker.metadata import NO_LEADER, MetadataImage, MirrorEvent, MirrorEventKind, MirrorState, MirrorTopic
+from millstream.broker.operations.mirror_settings import shown
 
 # A copy that was complete less than this long ago does not count as behind, because a fetch may wait that long for new
 # records.

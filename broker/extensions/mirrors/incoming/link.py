@@ -47,7 +47,6 @@ from millstream.broker.extensions.mirrors.incoming.source_reader import (
     Refused,
     SourceReader,
 )
-from millstream.broker.extensions.mirrors.settings import MirrorSettings, parse_settings
 from millstream.broker.extensions.mirrors.source import Source, SourceMetadata, connection_problem
 from millstream.broker.extensions.mirrors.transfer_sizes import MirrorMemory
 from millstream.broker.metadata import (
@@ -57,6 +56,7 @@ from millstream.broker.metadata import (
     MirrorState,
     StateKind,
 )
+from millstream.broker.operations.mirror_settings import MirrorSettings, parse_settings
 from millstream.broker.partition import PartitionTable
 from millstream.broker.platform.clock import Clock
 from millstream.protocol.errors import ErrorCode, KafkaError, ProtocolError

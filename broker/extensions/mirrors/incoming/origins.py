@@ -13,8 +13,8 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import mirrored_topics
 from millstream.broker.config import ConfigError
-from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.metadata import MetadataImage, is_internal
+from millstream.broker.operations.mirror_settings import parse_settings
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.metadata import MetadataResponseTopic
 

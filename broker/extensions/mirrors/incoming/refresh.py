@@ -22,7 +22,6 @@ from millstream.broker.extensions.mirrors.incoming.link import Link, require_sam
 from millstream.broker.extensions.mirrors.incoming.origins import FROM_HERE, find_own
 from millstream.broker.extensions.mirrors.incoming.partition_states import CREATED_AGAIN, DELETED, Report
 from millstream.broker.extensions.mirrors.incoming.resuming import resume_failed
-from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.source import ABSENT, SourceMetadata, connection_problem
 from millstream.broker.extensions.mirrors.sync.acls import sync_acls
 from millstream.broker.extensions.mirrors.sync.context import MirrorRun, is_another
@@ -34,6 +33,7 @@ from millstream.broker.extensions.mirrors.sync.topics import sync_partitions, sy
 from millstream.broker.extensions.mirrors.verify.checks import sync_late_records
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import MetadataImage, MirrorState, MirrorTopic, StateKind
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol.errors import KafkaError, ProtocolError
 from millstream.protocol.messages.metadata import MetadataResponseTopic
 

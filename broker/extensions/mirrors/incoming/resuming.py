@@ -24,11 +24,11 @@ from millstream.broker.client.offsets import list_offsets
 from millstream.broker.controller.mirrors import ResumeFailed
 from millstream.broker.extensions.mirrors.incoming.compacted_history import Side, have_same_history
 from millstream.broker.extensions.mirrors.incoming.partition_states import DELETED, Report
-from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.sync.context import MirrorRun, is_another
 from millstream.broker.extensions.mirrors.sync.remarks import name_first
 from millstream.broker.extensions.mirrors.sync.steps import on_both
 from millstream.broker.metadata import NO_LEADER, MirrorState
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 

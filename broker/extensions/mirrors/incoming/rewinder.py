@@ -11,9 +11,9 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.extensions.mirrors.daemon_thread import in_daemon_thread
 from millstream.broker.extensions.mirrors.incoming.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.own_client import own_client
-from millstream.broker.extensions.mirrors.settings import CLIENT_ID
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import CONSUMER_OFFSETS, name_partitions
+from millstream.broker.operations.mirror_settings import CLIENT_ID
 from millstream.broker.operations.rewinding import rewind_positions
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError, TopicPartition
 

@@ -23,11 +23,11 @@ from millstream.broker.extensions.mirrors.asking import ask_status
 from millstream.broker.extensions.mirrors.outgoing.holds import led_offsets
 from millstream.broker.extensions.mirrors.outgoing.progress import Progress
 from millstream.broker.extensions.mirrors.outgoing.topics import sent_topics
-from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.other_nodes import other_nodes
 from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.metadata import Mirror, SentProgress, stores_sent_offsets
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import KafkaError, TopicIdPartition, TopicPartition
 
 # The pauses between two measurements, and between two writes to the metadata. The first ones are shorter, so that

@@ -22,7 +22,6 @@ from millstream.broker.event_loop.task_failures import note_failure, note_succes
 from millstream.broker.extensions.mirrors.outgoing.offsets import PartitionOffsets, read_current_table
 from millstream.broker.extensions.mirrors.outgoing.topics import empty_copies, sent_topics
 from millstream.broker.extensions.mirrors.own_client import own_client
-from millstream.broker.extensions.mirrors.settings import CLIENT_ID, MirrorSettings
 from millstream.broker.extensions.mirrors.sync.acl_rules import name_missing_acls
 from millstream.broker.extensions.mirrors.sync.cluster_differences import name_cluster_differences, name_fewer_replicas
 from millstream.broker.extensions.mirrors.sync.group_offsets import GroupCopier
@@ -30,6 +29,7 @@ from millstream.broker.extensions.mirrors.sync.group_settings import copy_group_
 from millstream.broker.extensions.mirrors.sync.left_out import name_left_out
 from millstream.broker.extensions.mirrors.sync.remarks import Skip, skipped_by
 from millstream.broker.handler_support import Services
+from millstream.broker.operations.mirror_settings import CLIENT_ID, MirrorSettings
 from millstream.broker.platform.cores import run_on_any_core
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError, TopicPartition
 

@@ -18,12 +18,12 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.mirrors.asking import ask_status
 from millstream.broker.extensions.mirrors.incoming.refresh import runner_of
 from millstream.broker.extensions.mirrors.outgoing.disk_use import DiskUse, Held, held_by
-from millstream.broker.extensions.mirrors.settings import topic_matcher
 from millstream.broker.handler_support import Services
 from millstream.broker.health.findings import Finding
 from millstream.broker.log import PartitionLog
 from millstream.broker.metadata import MetadataImage, Mirror, is_internal, stores_sent_offsets
 from millstream.broker.metadata_log import uuid_text
+from millstream.broker.operations.mirror_settings import topic_matcher
 from millstream.protocol import KafkaError
 
 # The pause between two checks of the disk. It grows with the number of partitions.

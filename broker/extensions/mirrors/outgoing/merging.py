@@ -34,10 +34,10 @@ from millstream.broker.extensions.mirrors.outgoing.rounds import Lasting, MustRe
 from millstream.broker.extensions.mirrors.outgoing.session import TABLE_CONFIGS, OutgoingSession, is_led
 from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable, Stretches
 from millstream.broker.extensions.mirrors.outgoing.topics import ensure_topic, partition_counts
-from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.sync.remarks import Skip
 from millstream.broker.metadata import MetadataImage, TopicImage
 from millstream.broker.metadata_log import uuid_text
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.fetch import PartitionData
 from millstream.protocol.partitioner import partition_of

@@ -49,7 +49,6 @@ from millstream.broker.extensions.mirrors.outgoing.session import LEFT_ALONE, Ou
 from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable
 from millstream.broker.extensions.mirrors.outgoing.topics import copy_topic_settings, sent_topics
 from millstream.broker.extensions.mirrors.own_client import own_client
-from millstream.broker.extensions.mirrors.settings import CLIENT_ID, STALLED_AFTER_ERROR_S, MirrorSettings
 from millstream.broker.extensions.mirrors.sync.registries import send_schemas
 from millstream.broker.extensions.mirrors.sync.setting_rules import EXCLUDED
 from millstream.broker.extensions.mirrors.transfer_sizes import MirrorMemory
@@ -57,6 +56,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.metadata import Mirror, MirrorState
 from millstream.broker.metadata_log import uuid_text
+from millstream.broker.operations.mirror_settings import CLIENT_ID, STALLED_AFTER_ERROR_S, MirrorSettings
 from millstream.broker.platform.cores import run_on_any_core
 from millstream.broker.platform.outside_threads import OutsideThreads
 from millstream.protocol import KafkaError, ProtocolError, TopicPartition

@@ -52,8 +52,8 @@ from millstream.broker.extensions.mirrors.outgoing.records import (
 )
 from millstream.broker.extensions.mirrors.outgoing.site_table import Stretches
 from millstream.broker.extensions.mirrors.outgoing.topics import has_batch
-from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.transfer_sizes import GOAL_S, MirrorMemory, Portion
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError, TopicIdPartition, TopicPartition
 from millstream.protocol.messages.fetch import PartitionData
 from millstream.protocol.messages.list_offsets import EARLIEST

@@ -28,12 +28,12 @@ from millstream.broker.extensions.mirrors.outgoing.topics import (
     prepare_topic,
     sent_topics,
 )
-from millstream.broker.extensions.mirrors.settings import PREFIX, MirrorSettings
 from millstream.broker.extensions.mirrors.sync.registries import send_schemas
 from millstream.broker.extensions.mirrors.sync.remarks import Skip, skipped_by
 from millstream.broker.extensions.mirrors.sync.setting_rules import POLICY, Configs
 from millstream.broker.metadata import NO_LEADER, MetadataImage, TopicImage, is_internal
 from millstream.broker.metadata_log import uuid_text
+from millstream.broker.operations.mirror_settings import PREFIX, MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 

@@ -16,7 +16,6 @@ from millstream.broker.client.consumer import fetch_batch
 from millstream.broker.client.errors import check, ignoring
 from millstream.broker.client.offsets import list_offsets
 from millstream.broker.client.topics import add_partitions, create_topic
-from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.sync.remarks import Remarks, Skip, name_first
 from millstream.broker.extensions.mirrors.sync.setting_rules import (
     Configs,
@@ -27,6 +26,7 @@ from millstream.broker.extensions.mirrors.sync.setting_rules import (
     is_own,
 )
 from millstream.broker.metadata import MetadataImage, TopicImage, is_internal
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.fetch import PartitionData

@@ -10,8 +10,8 @@ import msgspec
 from millstream.broker.client.acls import EVERYTHING, Row, describe_acls, row_of
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ignoring
-from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.sync.remarks import Skip, name_first
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource, host_problem, word_of
 from millstream.broker.text.patterns import name_matcher
 from millstream.protocol import ApiKey, ErrorCode, KafkaError

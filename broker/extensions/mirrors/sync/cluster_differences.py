@@ -12,9 +12,9 @@ from collections.abc import Collection
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs, list_configured
 from millstream.broker.client.errors import NoBroker, check
-from millstream.broker.extensions.mirrors.settings import CLIENT_ID, MirrorSettings
 from millstream.broker.extensions.mirrors.sync.remarks import Remarks, Skip, name_first
 from millstream.broker.extensions.mirrors.sync.setting_rules import Configs, Difference, differences
+from millstream.broker.operations.mirror_settings import CLIENT_ID, MirrorSettings
 from millstream.protocol import ApiKey, KafkaError
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.quotas import DescribeClientQuotasRequest, DescribeClientQuotasResponse

@@ -6,10 +6,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from millstream.broker.client.mirrors import Skipped
-from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.source import Source
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import MetadataImage, Mirror, MirrorState, MirrorTopic, StateKind
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol.messages.metadata import MetadataResponseTopic
 
 

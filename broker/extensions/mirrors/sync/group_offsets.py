@@ -16,7 +16,7 @@ from millstream.broker.client.errors import ignoring
 from millstream.broker.client.groups import list_groups
 from millstream.broker.client.offsets import HAS_MEMBERS, CommittedOffset, commit_each, committed_in_full, list_offsets
 from millstream.broker.client.share_groups import SharePosition, set_start_offsets, share_offsets, share_positions
-from millstream.broker.extensions.mirrors.settings import MirrorSettings
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
 from millstream.protocol.messages.list_offsets import LATEST

@@ -14,7 +14,6 @@ from millstream.broker.client.configs import describe_many_configs, list_configu
 from millstream.broker.client.groups import list_groups
 from millstream.broker.client.offsets import committed_offsets
 from millstream.broker.client.share_groups import share_offsets
-from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.sync.remarks import Remarks, Skip, name_first
 from millstream.broker.extensions.mirrors.sync.setting_rules import (
     Configs,
@@ -25,6 +24,7 @@ from millstream.broker.extensions.mirrors.sync.setting_rules import (
     is_own,
     plan,
 )
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.groups import SHARE_PROTOCOL

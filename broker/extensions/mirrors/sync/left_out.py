@@ -11,12 +11,12 @@ from contextlib import suppress
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.groups import list_groups
-from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.sync.acl_rules import unselected_acls
 from millstream.broker.extensions.mirrors.sync.cluster_differences import broker_settings
 from millstream.broker.extensions.mirrors.sync.group_settings import topics_of_group
 from millstream.broker.extensions.mirrors.sync.remarks import Skip, name_first
 from millstream.broker.metadata import SCHEMAS, StateKind
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import KafkaError
 from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.config_numbers import ConfigSource

@@ -23,8 +23,8 @@ from urllib.parse import quote
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, check
 from millstream.broker.client.registry import RegistryClient, RegistryRefused, read_answer
-from millstream.broker.extensions.mirrors.settings import NO_REGISTRY, MirrorSettings
 from millstream.broker.metadata import SCHEMAS
+from millstream.broker.operations.mirror_settings import NO_REGISTRY, MirrorSettings
 from millstream.broker.security.client_config import tls_context
 from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.messages.internal import SchemaRegistryRequest, SchemaRegistryResponse

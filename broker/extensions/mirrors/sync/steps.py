@@ -12,11 +12,11 @@ from typing import TypeVar
 
 from millstream.broker.client.client import Client
 from millstream.broker.extensions.mirrors.own_client import own_client
-from millstream.broker.extensions.mirrors.settings import CLIENT_ID
 from millstream.broker.extensions.mirrors.sync.cluster_differences import name_cluster_differences, name_fewer_replicas
 from millstream.broker.extensions.mirrors.sync.context import MirrorRun
 from millstream.broker.extensions.mirrors.sync.left_out import name_left_out
 from millstream.broker.metadata import StateKind
+from millstream.broker.operations.mirror_settings import CLIENT_ID
 
 T = TypeVar("T")
 

@@ -17,7 +17,6 @@ from millstream.broker.client.mirrors import NOT_CHECKED, Outcome, Skipped
 from millstream.broker.extensions.mirrors.incoming.link import require_same_cluster
 from millstream.broker.extensions.mirrors.incoming.origins import sent_to
 from millstream.broker.extensions.mirrors.own_client import own_client
-from millstream.broker.extensions.mirrors.settings import CLIENT_ID, MirrorSettings
 from millstream.broker.extensions.mirrors.source import ask_once, read_metadata
 from millstream.broker.extensions.mirrors.sync.context import MirrorRun
 from millstream.broker.extensions.mirrors.sync.steps import on_both
@@ -26,6 +25,7 @@ from millstream.broker.extensions.mirrors.verify.deletions import planned_deleti
 from millstream.broker.extensions.mirrors.verify.late_records import LateRecords
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import MetadataImage, Mirror
+from millstream.broker.operations.mirror_settings import CLIENT_ID, MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
 T = TypeVar("T")

@@ -32,7 +32,6 @@ from millstream.broker.client.share_groups import SharePosition, share_positions
 from millstream.broker.extensions.mirrors.outgoing.groups import Translator
 from millstream.broker.extensions.mirrors.outgoing.offsets import PartitionOffsets, read_table
 from millstream.broker.extensions.mirrors.outgoing.topics import partition_counts
-from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.sync.acl_rules import name_missing_acls
 from millstream.broker.extensions.mirrors.sync.cluster_differences import (
     UNREAD,
@@ -59,6 +58,7 @@ from millstream.broker.extensions.mirrors.verify.records import (
     stretches_of,
 )
 from millstream.broker.metadata_log import uuid_text
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
 

@@ -14,8 +14,8 @@ from millstream.broker.client.consumer import fetch_batch
 from millstream.broker.client.errors import check
 from millstream.broker.client.mirrors import NOT_CHECKED
 from millstream.broker.client.offsets import end_offsets, epoch_end, first_offsets
-from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.metadata import name_partitions
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.records import BatchHeader, read_batch_header
 

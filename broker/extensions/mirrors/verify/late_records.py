@@ -34,9 +34,9 @@ from millstream.broker.client.transactional_producer import TransactionalProduce
 from millstream.broker.extensions.mirrors.outgoing.offsets import Key
 from millstream.broker.extensions.mirrors.outgoing.records import batches_of
 from millstream.broker.extensions.mirrors.outgoing.topics import BATCH_LIMIT, partition_counts, prepare_topic
-from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.sync.remarks import name_first
 from millstream.broker.metadata_log import uuid_text
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.broker.operations.old_records import TooOld, TopicRetentionCheck
 from millstream.broker.operations.retention import POLICY
 from millstream.protocol import ErrorCode, TopicPartition

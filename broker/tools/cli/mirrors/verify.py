@@ -25,8 +25,8 @@ from millstream.broker.tools.cli.options import DEFAULT_BOOTSTRAP, Json, connect
 from millstream.broker.tools.cli.output import counted, progress_bar, show, show_json
 
 if TYPE_CHECKING:
-    from millstream.broker.extensions.mirrors.settings import MirrorSettings
     from millstream.broker.extensions.mirrors.verify.comparison import Report
+    from millstream.broker.operations.mirror_settings import MirrorSettings
 
 # Prefixes of the settings of a mirror that say how to log in. Its status hides their secrets.
 _LOGIN = ("security.protocol", "sasl.", "ssl.", "schema.registry.basic.")
@@ -67,7 +67,7 @@ def verify(
       millstream mirrors verify main
       millstream mirrors verify main --sample 10 --command-config client.properties
     """
-    from millstream.broker.extensions.mirrors.settings import parse_settings
+    from millstream.broker.operations.mirror_settings import parse_settings
     from millstream.broker.text.patterns import name_matcher
 
     with connected(bootstrap_server, command_config=cluster_config) as own:

@@ -7,10 +7,10 @@ from millstream.broker.client.mirrors import PartitionStatus, TopicStatus
 from millstream.broker.client.offsets import commit_offsets
 from millstream.broker.extensions.mirrors.commands.completeness import at_risk, not_sent, why_incomplete
 from millstream.broker.extensions.mirrors.incoming.resuming import _Comparison
-from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.mirrors.sync.absences import Absences
 from millstream.broker.extensions.mirrors.verify.comparison import Verifier
 from millstream.broker.metadata import EMPTY_IMAGE
+from millstream.broker.operations.mirror_settings import parse_settings
 
 COMPACTED = {"cleanup.policy": "compact"}
 

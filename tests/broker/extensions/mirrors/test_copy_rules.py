@@ -12,8 +12,8 @@ from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.requests import delete_records_request
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
 from millstream.broker.client.topics import add_partitions, delete_topic
-from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.mirrors.verify.comparison import Verifier
+from millstream.broker.operations.mirror_settings import parse_settings
 from millstream.protocol.messages.topics import DeleteRecordsResponse
 
 

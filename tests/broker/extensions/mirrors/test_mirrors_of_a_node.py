@@ -35,12 +35,12 @@ from millstream.broker.extensions.mirrors.incoming.link import Link
 from millstream.broker.extensions.mirrors.incoming.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.incoming.partition_states import PartitionStates
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
-from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.mirrors.source import Source
 from millstream.broker.handlers import serve_here
 from millstream.broker.metadata import METADATA_VERSION, MirrorState
 from millstream.broker.metadata.features import NEWEST_LEVEL
 from millstream.broker.metadata.records import FeatureLevelRecord
+from millstream.broker.operations.mirror_settings import parse_settings
 from millstream.protocol import KafkaError
 from millstream.protocol.records import Record, build_batch
 from millstream.wal import StorageError

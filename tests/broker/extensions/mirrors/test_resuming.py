@@ -8,7 +8,6 @@ import pytest
 from support.processes.data_node import data_node
 
 from millstream.broker.extensions.mirrors.incoming.resuming import failed_partitions
-from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.mirrors.sync.context import MirrorRun
 from millstream.broker.metadata import (
     NO_LEADER,
@@ -20,6 +19,7 @@ from millstream.broker.metadata import (
     PartitionRecord,
     TopicRecord,
 )
+from millstream.broker.operations.mirror_settings import parse_settings
 from millstream.protocol.messages.metadata import MetadataResponsePartition, MetadataResponseTopic
 
 pytestmark = pytest.mark.exhaustive

@@ -12,7 +12,6 @@ from support.schemas.memory_registry import read_table
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import read_answer
 from millstream.broker.coordination import NO_TRANSACTION
-from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.mirrors.sync.schema_copies import (
     PAGE_SCHEMAS,
     copy_configs,
@@ -26,6 +25,7 @@ from millstream.broker.extensions.schemas.records import new_schema, schema_reco
 from millstream.broker.extensions.schemas.registry import error_response
 from millstream.broker.extensions.schemas.routes import RegistryRequest, answer
 from millstream.broker.extensions.schemas.state import RegistryState
+from millstream.broker.operations.mirror_settings import parse_settings
 from millstream.broker.schemas.errors import RegistryError
 
 REFERENCE = {"name": "Customer", "subject": "customer", "version": 1}

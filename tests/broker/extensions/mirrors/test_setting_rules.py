@@ -11,10 +11,10 @@ import pytest
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.group_configs import GROUP_DEFINITIONS, describe_group
 from millstream.broker.config.topic_configs import TOPIC_DEFINITIONS
-from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.mirrors.sync.cluster_differences import name_broker_differences
 from millstream.broker.extensions.mirrors.sync.group_settings import PREFIXES, other_paces, settings_that_count
 from millstream.broker.extensions.mirrors.sync.setting_rules import Difference, deletes_more, differences, plan
+from millstream.broker.operations.mirror_settings import parse_settings
 from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.messages.configs import DescribeConfigsResourceResult
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from millstream.broker.extensions.mirrors.settings import parse_settings, shown
+from millstream.broker.operations.mirror_settings import parse_settings, shown
 
 
 def test_login_of_the_registry_is_in_no_text_for_people() -> None:

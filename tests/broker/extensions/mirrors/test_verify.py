@@ -20,10 +20,10 @@ from millstream.broker.client.comparing import Log
 from millstream.broker.client.offsets import commit_offsets
 from millstream.broker.client.records import delete_records
 from millstream.broker.client.topics import delete_topic
-from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.mirrors.verify.compacted import SEARCHED_OFFSETS_MAX
 from millstream.broker.extensions.mirrors.verify.comparison import Verifier
 from millstream.broker.extensions.mirrors.verify.records import Cleanup, Comparison, Side, Stretch
+from millstream.broker.operations.mirror_settings import parse_settings
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.messages.list_offsets import LATEST

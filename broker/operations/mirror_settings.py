@@ -28,10 +28,9 @@ from millstream.broker.config.definition import (
     unknown_name,
 )
 from millstream.broker.config.listeners import SECURITY_PROTOCOLS
-from millstream.broker.metadata import MERGING_MIN_LEVEL, METADATA_VERSION, SCHEMAS, MetadataImage, finalized
 from millstream.broker.security.client_config import client_security
 from millstream.broker.text.patterns import name_matcher
-from millstream.broker.text.topic_names import topic_name_problem
+from millstream.broker.text.topic_names import SCHEMAS, topic_name_problem
 from millstream.protocol.config_numbers import ConfigType
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import Compression
@@ -50,7 +49,7 @@ _SECRET = re.compile(r"pass|secret|jaas|keystore\.key|token|credential|private|u
 _CONNECTION = ("security.protocol", "sasl.", "ssl.")
 MERGE = "mirror.merge"
 # The settings that only outgoing mirrors have. A node of 0.13.0 runs no mirror with one of them.
-_OUTGOING = (MERGE, "compression.type", "linger.ms")
+ONLY_OUTGOING = (MERGE, "compression.type", "linger.ms")
 # A site's link is often metered, down, or long. Every consumer can read gzip. A transaction has the records of one
 # fetch, and costs several round trips.
 _MERGE_DEFAULTS = {
@@ -304,7 +303,7 @@ def parse_settings(texts: Mapping[str, str]) -> MirrorSettings:
 def _require_effect(settings: MirrorSettings) -> None:
     """Raises ConfigError for a setting that this kind of mirror would ignore."""
     for name in settings.texts:
-        if name in _OUTGOING and settings.mirror_direction != "out":
+        if name in ONLY_OUTGOING and settings.mirror_direction != "out":
             raise ConfigError(f"{name} is only for mirrors that copy to another cluster (--to)", key=name)
         if name in _NOT_FOR_MERGE and settings.mirror_merge:
             raise ConfigError(f"{name} has no effect on a merging mirror, which only appends records", key=name)
@@ -314,17 +313,6 @@ def _require_effect(settings: MirrorSettings) -> None:
             "Let the producers use the registry of the centre, and give --schema-registry ''",
             key="schema.registry.url",
         )
-
-
-def require_level(settings: MirrorSettings, image: MetadataImage) -> None:
-    """Raises ConfigError if the cluster may still have nodes that cannot run a mirror with these settings."""
-    for name in _OUTGOING:
-        if name in settings.texts and finalized(image)[METADATA_VERSION] < MERGING_MIN_LEVEL:
-            raise ConfigError(
-                f"{name} needs {METADATA_VERSION} {MERGING_MIN_LEVEL}. When all nodes run this release, and you will "
-                "not return to the previous one, run `millstream features upgrade --execute`",
-                key=name,
-            )
 
 
 def require_named_token(settings: MirrorSettings, config: BrokerConfig) -> None:
