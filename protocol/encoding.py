@@ -31,8 +31,15 @@ DETACHED_BYTES_MIN = 16 * 1024
 _COUNTED_FIELDS = ("error_code", "partition_error_code")
 
 
+class OnError(Protocol):
+    def __call__(self, code: int, /, *owners: Any) -> None:
+        """Gets each error code that an encoder writes, with its struct and those around it, the innermost first."""
+
+
 class Encoder(Protocol[Contra]):
-    def __call__(self, message: Contra, out: bytearray, detached: list[Detached] | None = None, /) -> None:
+    def __call__(
+        self, message: Contra, out: bytearray, detached: list[Detached] | None = None, on_error: OnError = ..., /
+    ) -> None:
         """Append `message` to `out`.
 
         With `detached`, long records are not copied. They are appended to that list, and the caller sends them from
@@ -42,7 +49,7 @@ class Encoder(Protocol[Contra]):
 
 class SlicedEncoder(Protocol[Contra]):
     def __call__(
-        self, message: Contra, out: bytearray, detached: list[Detached] | None = None, /
+        self, message: Contra, out: bytearray, detached: list[Detached] | None = None, on_error: OnError = ..., /
     ) -> Generator[None, None, None]: ...
 
 
@@ -134,6 +141,7 @@ _NAMESPACE = {
     "shorten_string": primitives.shorten_string,
     "check_uuid": _check_uuid,
     "pack_uuids": _pack_uuids,
+    "ignore": lambda *error: None,
 }
 
 
@@ -150,7 +158,7 @@ def _compile_encoder(
     schema = cls.__schema__
     schema.require_version(version)
     src = FunctionSource(_NAMESPACE)
-    with src.block("def encode(message, out, detached=None):"):
+    with src.block("def encode(message, out, detached=None, on_error=ignore):"):
         writer = _EncoderWriter(src, version, version >= schema.flexible_since, in_slices, codes, errors)
         # A function needs a body even if the message has no fields. The `yield` makes it a generator.
         src.line("yield" if in_slices else "pass")
@@ -176,11 +184,13 @@ class _EncoderWriter:
         self.codes = codes
         self.count_error = None if errors is None else partial(_count_error, errors)
         self._out = "out"
+        self._owners: list[str] = []
         self._pending: list[
             tuple[str, str]
         ] = []  # Fixed-size values that are not written yet: (struct code, expression).
 
     def struct(self, schema: Schema, owner: str) -> None:
+        self._owners.insert(0, owner)
         tagged = []
         for field in schema.fields:
             if not field.in_version(self.version):
@@ -200,17 +210,20 @@ class _EncoderWriter:
             with self.src.block(f"if {owner}.unknown_tagged_fields is not None:"):
                 self.src.line(f"del {self._out}[-1:]")
                 self.src.line(f"put_tagged_fields({self._out}, (), {owner}.unknown_tagged_fields)")
+        del self._owners[0]
 
     def _read(self, owner: str, field: Field) -> str:
         """The Python expression that reads a field of `owner`, and substitutes error codes that the version lacks."""
         sent = value = f"{owner}.{field.name}"
         if field.name.endswith("error_message"):  # it may quote a name that has the maximum length itself
             return f"({value} and shorten_string({value}))"
-        if self.codes and field.name.endswith("error_code"):
+        if not field.name.endswith("error_code"):
+            return value
+        if self.codes:
             sent = f"{self.src.bind('codes', self.codes)}.get({value}, {value})"
         if self.count_error is not None and field.name in _COUNTED_FIELDS:
-            return f"({value} and {self.src.bind('count_error', self.count_error)}({sent}))"
-        return sent
+            sent = f"{self.src.bind('count_error', self.count_error)}({sent})"
+        return f"({value} and (on_error({value}, {', '.join(self._owners)}) or {sent}))"
 
     def _flush(self) -> None:
         """Generate one `pack` for the pending fixed-size values."""

@@ -212,6 +212,9 @@ class FetchSession:
             self.news.pop(target, None)
             self.unsent.pop(target, None)
 
+    def found_topics(self) -> set[str | bytes]:
+        return {target.topic for target in self.targets.values() if target.was_found}
+
     def lend_alarm(self) -> Alarm | None:
         """The alarm of the previous fetch, so that the next one needs no new timer."""
         alarm, self._alarm = self._alarm, None

@@ -18,6 +18,7 @@ from millstream.broker.security import (
     CLUSTER_NAME,
     CLUSTER_OPERATIONS,
     GROUP_OPERATIONS,
+    READ_GROUP,
     TOPIC_OPERATIONS,
     Operation,
     Permission,
@@ -70,11 +71,16 @@ def is_allowed(services: Services, context: RequestContext, permission: Permissi
 
 
 def check(services: Services, context: RequestContext, permission: Permission, name: str = CLUSTER_NAME) -> ErrorCode:
-    """NONE, or the error for a resource that the sender may not use in this way."""
+    """NONE, or the error for a resource that the sender may not use in this way. `millstream clients` shows it."""
     allowed = is_allowed(services, context, permission, name)
     if not allowed or (services.authorizer is not None and services.authorizer.logs_allowed()):
         _log(services, context, permission, name)
-    return NO_ERROR if allowed else DENIED[permission.resource]
+    if not allowed:
+        context.session.activity.note_denial(context.api_key, DENIED[permission.resource], permission, name)
+        return DENIED[permission.resource]
+    if permission is READ_GROUP:  # every request of a member needs it
+        context.session.activity.group = name
+    return NO_ERROR
 
 
 def require(services: Services, context: RequestContext, permission: Permission, name: str = CLUSTER_NAME) -> None:

@@ -41,6 +41,12 @@ _PERMISSIONS: Mapping[int, tuple[Permission, ...]] = {
     PrivateApiKey.DESCRIBE_LOGINS: (
         Permission(Resource.CLUSTER, Operation.ALTER, or_on_cluster=Operation.CLUSTER_ACTION),
     ),
+    PrivateApiKey.DESCRIBE_CLIENTS: (
+        Permission(Resource.CLUSTER, Operation.DESCRIBE, or_on_cluster=Operation.CLUSTER_ACTION),
+        DESCRIBE_TOPIC,
+        DESCRIBE_GROUP,
+        DESCRIBE_TRANSACTIONAL_ID,
+    ),
     ApiKey.LIST_TRANSACTIONS: (DESCRIBE_TRANSACTIONAL_ID,),
     ApiKey.DESCRIBE_TRANSACTIONS: (DESCRIBE_TRANSACTIONAL_ID, DESCRIBE_TOPIC),
     ApiKey.LIST_GROUPS: (Permission(Resource.GROUP, Operation.DESCRIBE, or_on_cluster=Operation.DESCRIBE),),

@@ -27,6 +27,7 @@ from millstream.broker.fetching import (
     read_tail,
     replica_selector,
 )
+from millstream.broker.fetching.session import Found
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import permissions_of, require
 from millstream.broker.handler_support.api_permissions import permission_of
@@ -64,7 +65,7 @@ class ConsumerFetch:
         self._services = services
         self._context = context
         self._client = context.session
-        self.session = session
+        self.session = self._client.activity.fetching = session
         self.version = context.api_version
         self.errors_held_ms = 0
         self._layout = fetch_layout(self.version)
@@ -104,7 +105,8 @@ class ConsumerFetch:
 
     def repeat(self, data: bytes, position: int, end: int) -> EncodedFetch | FetchWait | None:
         """Like `serve`, for the next request. None if the handler must serve it, which adopts its offsets again."""
-        services, session = self._services, self.session
+        services = self._services
+        session = self._client.activity.fetching = self.session
         if not self._before:
             self._before, self._after = self._layout.around_topics(
                 self._max_wait_ms, self._min_bytes, self._max_bytes, self._is_committed, session.session_id, self._rack
@@ -172,6 +174,8 @@ class ConsumerFetch:
         self.errors_held_ms = 0
         if found is None:
             return None
+        if collector.has_errors:
+            yield from _note_errors(context, found)
         if collector.has_errors and may_wait and not collector.size_bytes:
             self.errors_held_ms = hold_errors(self._client, services.clock.monotonic_ms())
             if self.errors_held_ms:
@@ -211,15 +215,27 @@ class _Consumer:
         if isinstance(topic, str):
             if services.authorizer is not None:
                 require(services, self._context, TOPIC_PERMISSION, topic)
-            return find_by_name(services, topic, target.request.partition)
-        if services.authorizer is not None:
-            known = services.metadata.image.topics_by_id.get(topic)
-            if known is not None:
-                require(services, self._context, TOPIC_PERMISSION, known.name)
-        return find_by_id(services, topic, target.request.partition)
+            partition = find_by_name(services, topic, target.request.partition)
+        else:
+            if services.authorizer is not None:
+                known = services.metadata.image.topics_by_id.get(topic)
+                if known is not None:
+                    require(services, self._context, TOPIC_PERMISSION, known.name)
+            partition = find_by_id(services, topic, target.request.partition)
+        if not target.was_found:
+            self._context.session.activity.read.add(partition.topic)
+        return partition
 
     def permissions(self) -> object:
         return permissions_of(self._services, self._context)
+
+
+def _note_errors(context: RequestContext, found: Found) -> Steps[None]:
+    """The encoder reports errors, too, but it does not get the partitions of a `ConnectionSession`."""
+    for target, data in found.items():
+        if data.error_code:
+            context.session.activity.note_error(ApiKey.FETCH, data.error_code, target)
+        yield
 
 
 def _add_leader_hints(services: Services, context: RequestContext, response: FetchResponse) -> Steps[None]:

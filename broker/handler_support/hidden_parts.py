@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import visible
+from millstream.broker.handler_support.access import is_allowed, visible
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.network.request import RequestContext
 from millstream.broker.security import Resource
 from millstream.protocol import ApiKey, ErrorCode, Response
+from millstream.protocol.api_keys import PrivateApiKey
 
 if TYPE_CHECKING:
-    from millstream.protocol.messages import consumer_groups, share_groups, streams_groups
+    from millstream.protocol.messages import consumer_groups, internal, share_groups, streams_groups
 
 R = TypeVar("R", bound=Response)
 
@@ -67,7 +69,25 @@ def remove_hidden(services: Services, context: RequestContext, response: R) -> S
             fields.transaction_states = yield from shown(states, Resource.TRANSACTIONAL_ID, "transactional_id")
         case ApiKey.DESCRIBE_TRANSACTIONS:
             yield from hide_topics(fields.transaction_states, "topic")
+        case PrivateApiKey.DESCRIBE_CLIENTS:
+            for client in fields.clients:
+                yield from _hide_names(services, context, client)
     return response
+
+
+def _hide_names(services: Services, context: RequestContext, client: internal.DescribedClient) -> Steps[None]:
+    needed = partial(permission_of, PrivateApiKey.DESCRIBE_CLIENTS)
+    for names, resource in (
+        (client.writes, Resource.TOPIC),
+        (client.reads, Resource.TOPIC),
+        (client.groups, Resource.GROUP),
+    ):
+        if names:
+            names[:] = yield from visible(services, context, needed(resource), names, str)
+    name = client.failed_name
+    if name is not None and not is_allowed(services, context, needed(Resource(client.failed_resource)), name):
+        client.failed_name = None
+    yield
 
 
 def _consumed_topics(group: consumer_groups.DescribedGroup) -> Steps[set[str]]:

@@ -54,6 +54,7 @@ def turn_away_if_misdirected(services: Services, session: Session, topic: str, i
     count = session.misdirected[1] + 1 if session.misdirected and session.misdirected[0] == asked else 1
     session.misdirected = asked, count
     if count > MISDIRECTED_MAX:
+        session.activity.is_final = True  # the client recovers by itself, and the reason names a topic
         raise CloseConnection(f"it keeps asking for the offsets of {topic}-{index}, which node {found.leader} leads")
 
 

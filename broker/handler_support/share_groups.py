@@ -65,6 +65,7 @@ class ShareSender:
         partition = find_by_id(services, topic_id, index)
         if error := partition.check_leader():
             raise KafkaError(error, f"this broker does not lead {partition}")
+        self.session.activity.read.add(partition.topic)
         return partition
 
     def _require_read(self, topic: str) -> None:

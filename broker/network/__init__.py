@@ -11,12 +11,14 @@ Read `connection.py` first, then `dispatch.py`.
 | `produce_bursts.py`, `short_tls_reads.py` | spread bursts over iterations, and limit the read buffers of TLS |
 | `dispatch.py`, `fast_routes.py`, `handler_calls.py` | choose a handler, and call it |
 | `sending.py`, `client_quotas.py` | send responses, and throttle their clients |
+| `activity.py`, `client_table.py` | what each client does, and its last error |
 | `peer.py`, `peer_dialer.py`, `peer_watch.py` | a connection to another node, its addresses and its deadlines |
 | `connection_pool.py` | spreads independent requests to a node over several connections |
 | `http_server.py`, `http_connection.py`, `http_client.py` | HTTP for the admin port, the registry and tests |
 """
 
 from millstream.broker.network.client_quotas import ClientQuotas
+from millstream.broker.network.client_table import ClientTable
 from millstream.broker.network.connection import Connection
 from millstream.broker.network.connection_pool import ConnectionPool
 from millstream.broker.network.dispatch import Dispatcher
@@ -43,6 +45,7 @@ __all__ = [
     "Api",
     "BeginFast",
     "ClientQuotas",
+    "ClientTable",
     "Connection",
     "ConnectionPool",
     "Dispatcher",

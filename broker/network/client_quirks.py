@@ -10,6 +10,7 @@ class ClientSoftware:
 
     def __init__(self, name: str = _UNNAMED, version: str = _UNNAMED) -> None:
         self.name, self.version = name, version
+        self.text = "" if name == _UNNAMED else f"{name} {version}"
         # Millstream's nodes and tools. Any client can claim this, so it grants no permission.
         self.is_millstream = name == "millstream"
         self.is_node = self.is_millstream and version == "node"

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices, single_step
 from millstream.broker.network.client_quotas import ClientQuotas
+from millstream.broker.network.client_table import ClientTable
 from millstream.broker.network.connection import Connection
 from millstream.broker.network.fast_routes import FastRoutes
 from millstream.broker.network.handler_calls import HandlerCall, logger
@@ -54,6 +55,7 @@ class Dispatcher:
         end_of_iteration: EndOfIteration,
         slices: Slices,
         quotas: ClientQuotas | None = None,
+        clients: ClientTable | None = None,
         budget: RequestBudget | None = None,
         pipelined: Iterable[int | tuple[int, int]] = (),
     ) -> None:
@@ -65,6 +67,7 @@ class Dispatcher:
         This is for the APIs of other nodes, which only pipeline independent requests."""
         self.clock = clock
         self.quotas = quotas or ClientQuotas(clock)
+        self.clients = clients or ClientTable(clock, loop, slices, self.quotas.is_node)
         self.pipelined_keys = tuple(
             [key.to_bytes(2) if isinstance(key, int) else struct.pack(">hh", *key) for key in pipelined]
         )

@@ -57,6 +57,7 @@ class FastRoutes:
             route, correlation_id, position = header
         else:
             return
+        connection.count(1, end - start + 4, 0)
         begin, version = route.api.begin_fast, route.version
         if begin is not None and frame and position < end:
             try:

@@ -211,14 +211,14 @@ class Listener:
         is_full = self._open.count >= self._limits.connections_max
         if is_full and not self._abort_oldest():
             return self._refuse(
-                f"{host}: {self._open.count} connections are open (max.connections, or the open files limit)"
+                connection, f"{self._open.count} connections are open (max.connections, or the open files limit)"
             )
         own_max = self._limits.own_connections_max
         if own_max is not None and len(self._connections) >= own_max and not self._abort_oldest():
-            return self._refuse(f"{host}: this listener has {own_max} connections (its own max.connections)")
+            return self._refuse(connection, f"this listener has {own_max} connections (its own max.connections)")
         per_ip_max = self._limits.connections_per_ip_overrides.get(host, self._limits.connections_per_ip_max)
         if self._connections_of[host] >= per_ip_max:
-            return self._refuse(f"{host}: it has {self._connections_of[host]} connections (max.connections.per.ip)")
+            return self._refuse(connection, f"it has {self._connections_of[host]} connections (max.connections.per.ip)")
         self._connections[connection] = None
         self._connections_of[host] += 1
         self._open.count += 1
@@ -242,17 +242,19 @@ class Listener:
         self._creation.record(1, now_ms)
         return self._creation.throttle_ms(rate, now_ms)
 
-    def _refuse(self, why: str) -> bool:
+    def _refuse(self, connection: Connection, why: str) -> bool:
         """Count a refused connection, and return False.
 
         Logs at most once in `REFUSALS_LOG_PERIOD_MS`, because refused clients keep reconnecting."""
+        connection.note_closing(f"its connection was refused: {why}")
         self._refused += 1
         now_ms = self._dispatcher.clock.monotonic_ms()
         if now_ms >= self._next_refusal_log_ms:
             logger.warning(
-                "listener %s: refused %d connections since the last such message, the latest from %s",
+                "listener %s: refused %d connections since the last such message, the latest from %s: %s",
                 self.name,
                 self._refused,
+                connection.session.client_host,
                 why,
             )
             self._refused = 0

@@ -38,7 +38,12 @@ from millstream.broker.security import LoginFailed, ServerExchange
 from millstream.protocol import Response, decoder, encoder
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, ProtocolError
-from millstream.protocol.headers import RequestHeader, decode_request_header, response_header_is_flexible
+from millstream.protocol.headers import (
+    RequestHeader,
+    decode_request_header,
+    encoded_client_id,
+    response_header_is_flexible,
+)
 from millstream.protocol.messages import RESPONSES
 from millstream.protocol.messages.sasl import (
     SaslAuthenticateRequest,
@@ -215,6 +220,8 @@ class Login(asyncio.Protocol):
             return
         try:
             header, position = decode_request_header(memoryview(frame))
+            self._connection.set_client_id(header.client_id, encoded_client_id(memoryview(frame)))
+            self._connection.count(1, _SIZE.size + len(frame), 0)
             if wanted is ApiKey.SASL_HANDSHAKE:
                 handshake, _ = decoder(SaslHandshakeRequest, version)(memoryview(frame), position)
                 self._begin(header, handshake.mechanism)
@@ -278,6 +285,7 @@ class Login(asyncio.Protocol):
             self._read_frames()
 
     def _fail(self, error: LoginFailed, answer: Callable[[bytes, ErrorCode], None]) -> None:
+        self._connection.session.activity.claimed_user = error.user
         self._warn(f"the login with {self._mechanism} failed: {error}")
         self._refusal = error.message_for_client(self._mechanism)
         self._end()
@@ -333,6 +341,7 @@ class Login(asyncio.Protocol):
         return pending
 
     def _warn(self, reason: str) -> None:
+        self._connection.note_closing(reason)
         host = self._connection.session.client_host
         self._logins.warnings.write("listener %s, client %s: %s", self._logins.listener_name, host, reason)
 

@@ -121,7 +121,7 @@ class PendingResponse:
             if isinstance(response, PartlyEncoded):
                 finish(response.encode(self.encode, out, detached))
             else:
-                self.encode(response, out, detached)
+                self.encode(response, out, detached, self._note_error)
             self._finish(out, detached)
 
     def respond_in_slices(self, response: object, encode: SlicedEncoder[Any]) -> Steps[None]:
@@ -136,13 +136,16 @@ class PendingResponse:
         if isinstance(response, PartlyEncoded):
             steps = response.encode(self.encode, out, detached)
         else:
-            steps = encode(response, out, detached)
+            steps = encode(response, out, detached, self._note_error)
         for _ in steps:
             if len(out) > RESPONSE_BYTES_MAX:
                 self._refuse_size()
                 return
             yield
         self._finish(out, detached)
+
+    def _note_error(self, code: int, /, *owners: Any) -> None:
+        self.connection.session.activity.note_error(owners[-1].__schema__.api, code, *owners)
 
     def _send_encoded(self, response: EncodedResponse) -> None:
         body = response.body

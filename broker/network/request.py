@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Hashable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeAlias, TypeVar
 
 import msgspec
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.network.activity import Activity
 from millstream.broker.network.client_quirks import UNNAMED_SOFTWARE, ClientSoftware
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.encoding import Detached, Encoder
@@ -87,6 +88,8 @@ class Session:
     is_follower: bool = False
     # How many partitions the last fetch has read, for the metrics.
     fetched_partitions: int = 0
+    # For `millstream clients`. The sessions of a connection share it.
+    activity: Activity = field(default_factory=Activity, compare=False)
 
     @property
     def may_use_tokens(self) -> bool:

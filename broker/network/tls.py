@@ -171,6 +171,7 @@ class TlsAcceptor:
                     pass
 
     def _refused(self, connection: Connection, reason: str) -> None:
+        connection.note_closing(reason)
         host = connection.session.client_host
         self._warnings.write("listener %s, client %s: %s", self._listener_name, host, reason)
 

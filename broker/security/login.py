@@ -22,10 +22,12 @@ LoginRequest: TypeAlias = tuple[Request, type[Response], int]
 class LoginFailed(Exception):
     """A login was refused. The message is for the log of this node. It contains no secret.
 
-    `answer` is the error message that the client receives, if its mechanism has a message of its own."""
+    `answer` is the error message that the client receives, if its mechanism has a message of its own. `user` is
+    set only if that user exists, because another name may be a misplaced password."""
 
-    def __init__(self, reason: str, *, answer: str = "") -> None:
+    def __init__(self, reason: str, *, answer: str = "", user: str | None = None) -> None:
         super().__init__(reason)
+        self.user = user
         self._answer = answer
 
     def message_for_client(self, mechanism: str) -> str:
@@ -101,6 +103,7 @@ class PlainServer:
         self._passwords = passwords
 
     def respond(self, token: bytes) -> bytes:
+        known = None
         for message in plain_messages(token):
             parts = message.split("\0", 3)
             if len(parts) != 3 or not parts[1] or not parts[2]:
@@ -111,7 +114,8 @@ class PlainServer:
                     raise LoginFailed("the client wants to act as another user")
                 self.user, self.is_complete = user, True
                 return b""
-        raise LoginFailed("the password is wrong, or the user does not exist")
+            known = user if user in self._passwords else known
+        raise LoginFailed("the password is wrong, or the user does not exist", user=known)
 
     def _is_password(self, user: str, password: str) -> bool:
         expected = self._passwords.get(user)

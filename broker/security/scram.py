@@ -182,7 +182,8 @@ class ScramServer:
         proof = _decode(encoded_proof)
         client_key = _xor(proof, signature) if len(proof) == len(signature) else b""
         if not hmac.compare_digest(hashlib.new(self._hash, client_key).digest(), credential.stored_key):
-            raise LoginFailed("the password is wrong, or the user does not exist")
+            known = None if self._credential_of_user(self.user) is None else self.user
+            raise LoginFailed("the password is wrong, or the user does not exist", user=known)
         if self.is_revoked():
             raise LoginFailed("the user was deleted during the login")
         if not self.uses_token and self._credential_of_user(self.user) != credential:

@@ -191,6 +191,7 @@ class SharePartitionManager:
                 member_limits = self._share_partitions.member_limits
                 member_limits.joined(group_id, member_id, self.config_of(group_id), sender.session.software)
             await self._share_partitions.close_replaced(group_id)
+        sender.session.activity.fetching = session
         acknowledged = await self._members.acknowledge(
             session, sender, acknowledgements, is_renewal=request.is_renew_ack
         )

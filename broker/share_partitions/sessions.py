@@ -88,6 +88,9 @@ class ShareSession:
         if key in self.partitions:
             self.watches[key] = ShareWatch(share_partition, key, self.news)
 
+    def found_topics(self) -> set[bytes]:
+        return {topic_id for topic_id, _ in self.watches}
+
     def forget(self, key: TopicIdPartition) -> None:
         self.partitions.pop(key, None)
         self.news.pop(key, None)

@@ -17,6 +17,7 @@ ReadReplica (10008): a broker asks another replica for batches that are damaged 
 FetchRaftMessages (10009): a broker without the controller role waits for a controller's Raft messages.
 AppliedSetup (10010): `millstream apply` or a node reports which entries of a set-up file it has applied.
 DescribeLogins (10011): a command or the console asks a broker who can log in.
+DescribeClients (10012): `millstream clients` or the console asks a broker who is connected.
 
 On each connection a node first requests the other node's versions (ApiVersions, on the controller listener). It then
 uses the newest version that both support. A version stays while the previous release sends it.
@@ -305,3 +306,42 @@ class DescribeLoginsResponse(Response, api=PrivateApiKey.DESCRIBE_LOGINS, versio
     token_owners: Array[String] = field()
     # Whether certificates, OAuth or Kerberos admit users whom the broker does not know.
     has_any_name: Boolean = False
+
+
+class DescribeClientsRequest(Request, api=PrivateApiKey.DESCRIBE_CLIENTS, versions=(0, 0)):
+    pass
+
+
+class DescribeClientsResponse(Response, api=PrivateApiKey.DESCRIBE_CLIENTS, versions=(0, 0)):
+    error_code: Int16 = 0
+    error_message: NullableString = None
+    clients: Array[DescribedClient] = field()
+
+
+class DescribedClient(Struct):
+    # Null if the client has not logged in.
+    user: NullableString = None
+    # Null if the row stands for `dropped_rows`. These may also differ in their users and hosts.
+    client_id: NullableString = None
+    host: NullableString = None
+    is_node: Boolean = False
+    software: String = ""
+    connections: Int32 = 0
+    left_ms_ago: Int64 = 0
+    dropped_rows: Int64 = 0
+    # These four are of the last minute.
+    requests: Int64 = 0
+    bytes_in: Int64 = 0
+    bytes_out: Int64 = 0
+    throttled_ms: Int64 = 0
+    writes: Array[String] = field()
+    reads: Array[String] = field()
+    groups: Array[String] = field()
+    # Whether the broker has left out some of these topics and groups, to stay within its limits.
+    lacks_names: Boolean = False
+    # The last error, without the name of its resource. Empty if there is none.
+    failure: String = ""
+    failed_ms_ago: Int64 = 0
+    # The type of the resource as in ACLs, or 0. Its name is null if the receiver may not see it.
+    failed_resource: Int8 = 0
+    failed_name: NullableString = None

@@ -143,6 +143,8 @@ def test_forgotten_node_of_the_last_release_is_named(tmp_path, capsys):
 
         wait_until(lambda: is_named_by("cluster", "health", status=0))
         assert is_named_by("features", "upgrade", status=1)
+        assert run(["clients", "-b", cluster.bootstrap]) == 1
+        assert "The clients of node 3 are unknown: it cannot tell" in capsys.readouterr().err
 
 
 # In this order, each with a part of its output.

@@ -44,6 +44,7 @@ CONSOLE_PATHS = {
     "",
     "access",
     "assets",
+    "clients",
     "connect",
     "groups",
     "mirrors",

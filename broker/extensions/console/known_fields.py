@@ -153,6 +153,7 @@ PAGES: Mapping[str, Sequence[str]] = {
     "topics/*/send": ("partition", "offset"),
     "topics/*/deletion": ("before", "partition", "time", "offset"),
     "groups/*/reset": ("to", "topic", "time", "offset"),
+    "clients": ("topic", "user", "client-id", "ip", "nodes"),
     "schemas/*": ("left", "right"),
     "connect/*": ("class",),
     "mirrors/*": ("skip",),

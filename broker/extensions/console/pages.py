@@ -14,6 +14,7 @@ from millstream.broker.extensions.console.access.access import access_view
 from millstream.broker.extensions.console.access.access_page import access_page, acl_page
 from millstream.broker.extensions.console.access.permissions import acl_details
 from millstream.broker.extensions.console.blocking_transactions import BlockingTransactions
+from millstream.broker.extensions.console.clients_page import clients_page, clients_view
 from millstream.broker.extensions.console.cluster.cluster_views import topic_details, topic_list
 from millstream.broker.extensions.console.cluster.move_limits import MoveLimits
 from millstream.broker.extensions.console.cluster.move_progress import MoveProgress
@@ -144,6 +145,9 @@ class Pages:
                 return await self._node(number, visitor)
             case ["topics", name]:
                 return await self._topic(self.topic_image(name, visitor), query, visitor, has_client_left)
+            case ["clients"]:
+                clients = await clients_view(visitor, query)
+                return Found([clients], partial(clients_page, clients, query))
             case ["search"]:
                 matches = await search(visitor, query.get("q", ""), self.slices)
                 return Found([matches], partial(search_page, matches, query.get("q", "")))

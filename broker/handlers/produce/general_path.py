@@ -212,13 +212,13 @@ def _produce(
 class GeneralProduce(PendingProduce):
     """A produce request of the general path. `response` is filled in as its partitions are appended."""
 
-    __slots__ = ("_all_appended", "_partitions", "_refused", "answer", "listener_name", "response")
+    __slots__ = ("_all_appended", "_partitions", "_refused", "_session", "answer", "response")
 
     def __init__(self, services: Services, context: RequestContext, request: ProduceRequest, refused: Refused) -> None:
         has_transactional_id = request.transactional_id is not None
         super().__init__(services, context.api_version, request.acks, request.timeout_ms, has_transactional_id)
         self._refused = refused
-        self.listener_name = context.session.listener_name
+        self._session = context.session
         self.answer: Deferred[ProduceResponse] = Deferred()
         self.response = ProduceResponse()
         # The response of each partition, in the order of the request.
@@ -234,6 +234,7 @@ class GeneralProduce(PendingProduce):
         name_or_id = topic.topic_id if self.version >= TOPIC_ID_MIN_VERSION else topic.name
         try:
             partition = self._find(topic, data.index)
+            self._session.activity.written.add(partition.topic)
             if self._refused:
                 refusal = self._refused.get((name_or_id, data.index))
                 if refusal is not None:
@@ -277,7 +278,7 @@ class GeneralProduce(PendingProduce):
         return self._partitions[place]
 
     def complete(self) -> None:
-        add_leader_hints(self.services, self.version, self.listener_name, self.response)
+        add_leader_hints(self.services, self.version, self._session.listener_name, self.response)
         self.answer.resolve(self.response if self.acks else self._outcome_without_response())
 
     def _outcome_without_response(self) -> CloseConnection | None:
@@ -288,4 +289,9 @@ class GeneralProduce(PendingProduce):
         failed = next((partition for partition in self._partitions if partition.error_code), None)
         if failed is None:
             return None
+        activity = self._session.activity
+        for topic in self.response.responses:
+            for code in {each.error_code for each in topic.partition_responses if each.error_code}:
+                activity.note_error(ApiKey.PRODUCE, code, topic)
+        activity.is_final = True
         return CloseConnection(f"a produce request with acks=0 failed with {ErrorCode(failed.error_code).name}")

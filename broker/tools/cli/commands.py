@@ -34,6 +34,7 @@ SUMMARIES: Mapping[str, str] = {
     "acls": "List, create and delete access control entries: who may do what.",
     "users": "List, add and delete SCRAM users.",
     "storage": "Prepare the data directory of a new node, as kafka-storage does.",
+    "clients": "List the clients of all brokers, the busiest first, with their last errors.",
     "quotas": "List, set and delete quotas of users, clients and IP addresses.",
     "transactions": "List, describe and abort transactions, and find hanging ones.",
     "mirrors": "Copy topics from another cluster at equal offsets, and move to the copy.",
@@ -53,7 +54,16 @@ TASKS: Mapping[str, Sequence[str]] = {
     "Commands for every day": ("serve", "produce", "consume", "topics", "groups", "schemas", "offsets", "configs"),
     "Develop and test": ("cluster", "apply", "bench", "faults"),
     "Control access": ("users", "acls", "quotas"),
-    "Operate a cluster": ("health", "partitions", "records", "transactions", "mirrors", "quorum", "features"),
+    "Operate a cluster": (
+        "health",
+        "clients",
+        "partitions",
+        "records",
+        "transactions",
+        "mirrors",
+        "quorum",
+        "features",
+    ),
     "Prepare, back up and repair a node": ("config", "storage", "backup", "restore", "recover", "log"),
 }
 
@@ -72,6 +82,7 @@ _ELSEWHERE = {
     "mirrors": "cli.mirrors.mirrors.app",
     "storage": "cli.data_directory.storage.app",
     "apply": "cli.admin.apply.apply",
+    "clients": "cli.admin.clients.clients",
     "bench": "bench.cli.bench",
     "config": "cli.admin.configs.example_app",
     "backup": "cli.data_directory.backup.backup",

@@ -336,6 +336,13 @@ OPERATORS = [
     Api(ApiKey.UNREGISTER_BROKER, [CLUSTER.ALTER], {"broker_id": 7}, fails=ErrorCode.BROKER_ID_NOT_REGISTERED),
     Api(ApiKey.ADD_RAFT_VOTER, [CLUSTER.ALTER], OTHER_CLUSTER, fails=ErrorCode.INCONSISTENT_CLUSTER_ID),
     Api(ApiKey.REMOVE_RAFT_VOTER, [CLUSTER.ALTER], OTHER_CLUSTER, fails=ErrorCode.INCONSISTENT_CLUSTER_ID),
+    Api(
+        PrivateApiKey.DESCRIBE_CLIENTS,
+        [CLUSTER.DESCRIBE | AS_NODE],
+        {},
+        [given.offsets],
+        shows={TOPIC.DESCRIBE: "$topic", GROUP.DESCRIBE: "$group"},
+    ),
     Api(PrivateApiKey.DESCRIBE_LOGINS, [CLUSTER.ALTER | AS_NODE], returns="User:"),
     Api(PrivateApiKey.CHECK_LOG, [CLUSTER.ALTER], returns="$topic"),
     Api(PrivateApiKey.MIRRORS, [CLUSTER.DESCRIBE | AS_NODE], {"command": b'{"type": "describe"}'}),

@@ -156,6 +156,13 @@ GROUPS = [
 
 NODES = [
     Route(
+        "GET /clients",
+        [CLUSTER.DESCRIBE | CLUSTER.CLUSTER_ACTION],
+        {},
+        [given.offsets],
+        shows={TOPIC.DESCRIBE: "$topic", GROUP.DESCRIBE: "$group"},
+    ),
+    Route(
         "GET /",
         [],
         {},

@@ -120,7 +120,7 @@ await page.locator("#results:not([data-is-old])").waitFor();
 assert.equal(await page.locator("tbody tr").count(), 1);
 
 const paths = ["/", "/nodes/1", "/topics/browsed/send", "/topics", "/topics/browsed", "/topics/orders?count=1", "/groups", "/groups/billing"];
-paths.push("/groups/billing/reset?to=earliest", "/transactions", "/schemas", "/access", "/topics/missing");
+paths.push("/groups/billing/reset?to=earliest", "/transactions", "/clients", "/schemas", "/access", "/topics/missing");
 paths.push("/search?q=o", "/connect", "/mirrors", "/moves", "/moves/plan?topic=orders&replicas=2");
 // The longest names, and messages with HTML.
 const [topic, group] = ["t".repeat(249), `<b>${"g".repeat(242)}</b>`].map(encodeURIComponent);

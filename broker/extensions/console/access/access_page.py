@@ -48,11 +48,12 @@ def access_page(view: AccessView, text: str) -> Html:
             "div",
             _section(
                 "Users",
-                ("User", "Logs in with", ""),
+                ("User", "Logs in with", "Clients", ""),
                 users,
                 lambda user: (
                     spaced(user.name),
                     ", ".join(user.mechanisms),
+                    element("a", "show", href=address("clients", user=user.name)),
                     deletion("Delete", "/access/users/delete", name=user.name),
                 ),
                 "No user has this text in the name." if view.users else "There are no SCRAM users.",
@@ -73,7 +74,7 @@ def access_page(view: AccessView, text: str) -> Html:
         ),
         _section(
             "Quotas",
-            ("For", "Quota", "#Limit", ""),
+            ("For", "Quota", "#Limit", "Clients", ""),
             view.quotas,
             _quota_row,
             "There are no quotas.",
@@ -197,7 +198,8 @@ def _quota_row(quota: QuotaView) -> tuple[object, ...]:
     # In the form, a user with the name * would mean the default.
     can_remove = "*" not in quota.entity.values()
     removal = button("Remove", "/access/quotas", quota=quota.quota, **fields) if can_remove else None
-    return entity, quota.quota, f"{quota.value:,}".removesuffix(".0"), removal
+    clients = element("a", "show", href=address("clients", **quota.entity))
+    return entity, quota.quota, f"{quota.value:,}".removesuffix(".0"), clients, removal
 
 
 def _quota_change() -> Html:

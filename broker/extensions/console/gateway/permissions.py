@@ -34,7 +34,7 @@ from millstream.protocol.messages import committed_offsets, groups, share_groups
 from millstream.protocol.messages.configs import DescribeConfigsRequest
 from millstream.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest
 from millstream.protocol.messages.fetch import FetchRequest
-from millstream.protocol.messages.internal import DescribeLoginsRequest
+from millstream.protocol.messages.internal import DescribeClientsRequest, DescribeLoginsRequest
 from millstream.protocol.messages.list_offsets import ListOffsetsRequest
 from millstream.protocol.messages.offset_for_leader_epoch import OffsetForLeaderEpochRequest
 from millstream.protocol.messages.produce import ProduceRequest
@@ -104,7 +104,12 @@ def _named_in(request: Request) -> Named | None:
             return {Resource.TOPIC: [each.topic for each in request.topics]}
         case ListOffsetsRequest() | DeleteRecordsRequest() | transaction_states.DescribeProducersRequest():
             return {Resource.TOPIC: [each.name for each in request.topics]}
-        case DescribeLogDirsRequest() | DescribeLoginsRequest() | transactions.WriteTxnMarkersRequest():
+        case (
+            DescribeLogDirsRequest()
+            | DescribeLoginsRequest()
+            | DescribeClientsRequest()
+            | transactions.WriteTxnMarkersRequest()
+        ):
             return {Resource.CLUSTER: [CLUSTER_NAME]}
         case transactions.InitProducerIdRequest(transactional_id=str(name)):
             return {Resource.TRANSACTIONAL_ID: [name]}

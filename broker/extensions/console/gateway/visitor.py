@@ -193,10 +193,11 @@ class _CheckedConnection(PeerConnection):
         for permission, name in needed:
             self._permissions.require(permission, name, key)
         self._allowance.admit(request)
+        slices = slices or services.slices
         response = await self._peer.send(request, response_type, version=version, timeout_ms=timeout_ms, slices=slices)
         self._allowance.count(response)
         if services.authorizer is not None:
-            await (slices or services.slices).run(self._permissions.remove_hidden(response))
+            await slices.run(self._permissions.remove_hidden(response))
         return response
 
 

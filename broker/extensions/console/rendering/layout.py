@@ -19,6 +19,7 @@ NAVIGATION = (
     ("Schemas", "schemas"),
     ("Connect", "connect"),
     ("Mirrors", "mirrors"),
+    ("Clients", "clients"),
     ("Access", "access"),
 )
 UNKNOWN, NONE = "unknown", "–"

@@ -201,6 +201,7 @@ def topic_page(view: TopicDetails, messages: Messages, query: MessageQuery, *, t
             ("Size", size(row.size_bytes)),
             ("Partitions", element("a", number(row.partitions), href="#partitions")),
             ("Groups", element("a", "show", href=address("topics", row.name, "groups"))),
+            ("Clients", element("a", "show", href=address("clients", topic=row.name))),
             ("Settings", element("a", _changed_count(view), href="#settings")),
         ),
         messages_section(view, messages, query, time, until),

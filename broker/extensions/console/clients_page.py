@@ -1,0 +1,96 @@
+"""The clients of all nodes, as `millstream clients` lists them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from millstream.broker.client.connected_clients import ClientFilter, ClientList, ClientRow, list_clients
+from millstream.broker.extensions.console.gateway.nodes import TIMEOUT_S
+from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.extensions.console.operations import run_operation
+from millstream.broker.extensions.console.parameters import Parameters
+from millstream.broker.extensions.console.rendering.html import Html, address, element, join
+from millstream.broker.extensions.console.rendering.layout import (
+    NONE,
+    found_line,
+    labelled,
+    nothing,
+    number,
+    page,
+    problems,
+    size,
+    spaced,
+    table,
+    text_field,
+)
+
+ROWS_MAX, NAMES_SHOWN = 200, 3
+# The parameters of the page, and their labels.
+_FIELDS = {"topic": "Topic", "user": "User", "client-id": "Client id", "ip": "IP address"}
+_COLUMNS = ("Client", "User", "#Connections", "#In", "#Out", "#Requests", "#Throttled", "Uses", "Last error")
+
+
+@dataclass(slots=True)
+class ClientsView(ClientList):
+    """The first `ROWS_MAX` of the `found` clients."""
+
+    found: int = 0
+
+
+async def clients_view(visitor: Visitor, query: Parameters) -> ClientsView:
+    topic, user, client_id, host = [query.get(name) or None for name in _FIELDS]
+    wanted = ClientFilter(topic, user, client_id, host, with_nodes=query.get("nodes") == "true")
+    listed = await run_operation(visitor, partial(list_clients, wanted=wanted), TIMEOUT_S)
+    return ClientsView(listed.clients[:ROWS_MAX], listed.missing, listed.notes, len(listed.clients))
+
+
+def clients_page(view: ClientsView, query: Parameters) -> Html:
+    fields = [labelled(label, text_field(name, value=query.get(name))) for name, label in _FIELDS.items()]
+    nodes = element("input", type="checkbox", name="nodes", value="true", checked=query.get("nodes") == "true")
+    shown = len(view.clients)
+    return page(
+        "Clients",
+        element("h1", "Clients"),
+        element(
+            "form",
+            *fields,
+            element("label", nodes, "Nodes too", class_="check"),
+            element("button", "Show"),
+            class_="bar",
+        ),
+        problems([*view.missing, *view.notes]),
+        found_line(shown, view.found, "client", view.missing if shown == view.found else ()),
+        element("div", table(_COLUMNS, map(_row, view.clients)), class_="clients")
+        if view.clients
+        else nothing("There is no such client.", is_partial=bool(view.missing)),
+        element("p", "Bytes, requests and throttle times are those of the last minute.", class_="quiet"),
+        section="clients",
+    )
+
+
+def _row(row: ClientRow) -> Sequence[object]:
+    uses = [("writes", "topics", row.writes), ("reads", "topics", row.reads), ("group", "groups", row.groups)]
+    links = [_links(*each) for each in uses if each[2]]
+    return (
+        _with_detail(row.name, row.software),
+        _with_detail(row.user, row.host),
+        row.connections_text,
+        size(row.bytes_in),
+        size(row.bytes_out),
+        number(row.requests),
+        row.throttled_text or NONE,
+        join(*links) if links else NONE,
+        row.error_text or NONE,
+    )
+
+
+def _with_detail(name: str | None, detail: str | None) -> Html:
+    return join(spaced(name or NONE), " ", element("span", detail, class_="quiet"))
+
+
+def _links(verb: str, section: str, names: Sequence[str]) -> Html:
+    links = [join(" ", element("a", spaced(name), href=address(section, name))) for name in names[:NAMES_SHOWN]]
+    rest = f" and {len(names) - NAMES_SHOWN:,} more" if len(names) > NAMES_SHOWN else None
+    return element("span", element("span", verb, class_="quiet"), *links, rest, " ")
