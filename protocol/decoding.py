@@ -1,7 +1,7 @@
 """Compiler for message decoders. It generates one function per message class and version.
 
 A decoder is straight-line code over a memoryview. A sliced decoder is the same code as a generator that yields after
-each array item, so that a large request does not block the event loop.
+a few array items, so that a large request does not block the event loop.
 
 Adjacent fixed-size fields and the length that follows them are read with one `unpack_from`. A slice beyond the end of
 the buffer is silently shorter, so the decoder compares the position with the end of the buffer once, after the last
@@ -73,7 +73,7 @@ def decoder(cls: type[M], version: int) -> Decoder[M]:
 
 
 def sliced_decoder(cls: type[M], version: int) -> SlicedDecoder[M]:
-    """Like `decoder`, but a generator that yields after each array item and returns the decoder's result."""
+    """Like `decoder`, but a generator that yields after a few array items and returns the decoder's result."""
     compiled = _SLICED_DECODERS.get((cls, version))
     if compiled is None:
         compiled = _SLICED_DECODERS[cls, version] = _compile_decoder(cls, version, in_slices=True)
@@ -106,7 +106,7 @@ def _compile_decoder(
             if limits_elements:
                 src.line("elements = 0")
             if in_slices:
-                src.line("yield")  # Makes the function a generator even if the message has no arrays.
+                src.begin_slices()
             flexible = version >= schema.flexible_since
             message = _DecoderWriter(src, version, flexible, limits_elements, in_slices).struct(
                 (element or cls).__schema__
@@ -266,7 +266,7 @@ class _DecoderWriter:
         with src.block(f"for _ in range({count}):"):
             self._append_item(item, items)
             if self.in_slices:
-                src.line("yield")
+                src.count_item()
 
     def _append_item(self, item: Wire, items: str) -> None:
         if isinstance(item, StructOf):

@@ -1,7 +1,7 @@
 """Compiler for message encoders. It generates one function per message class and version.
 
 An encoder is straight-line code that appends to a bytearray. A sliced encoder is the same code as a generator that
-yields after each array item, so that a large response does not block the event loop.
+yields after a few array items, so that a large response does not block the event loop.
 
 Fields that do not exist in the version are not sent. An invalid message is a bug of the caller: a null in a field
 that is not nullable or a number out of range raises TypeError, AttributeError or struct.error.
@@ -66,7 +66,7 @@ def encoder(cls: type[M], version: int) -> Encoder[M]:
 
 
 def sliced_encoder(cls: type[M], version: int) -> SlicedEncoder[M]:
-    """Like `encoder`, but a generator that yields after each array item."""
+    """Like `encoder`, but a generator that yields after a few array items."""
     compiled = _SLICED_ENCODERS.get((cls, version))
     if compiled is None:
         compiled = _SLICED_ENCODERS[cls, version] = _compile_encoder(cls, version, in_slices=True)
@@ -82,7 +82,7 @@ def response_encoder(cls: type[Message], version: int) -> Encoder[Any]:
 
 @cache
 def sliced_response_encoder(cls: type[Message], version: int) -> SlicedEncoder[Any]:
-    """Like `response_encoder`, but a generator that yields after each array item."""
+    """Like `response_encoder`, but a generator that yields after a few array items."""
     codes = _substitutes_in(cls, version)
     if not codes:
         return sliced_encoder(cls, version)
@@ -160,8 +160,10 @@ def _compile_encoder(
     src = FunctionSource(_NAMESPACE)
     with src.block("def encode(message, out, detached=None, on_error=ignore):"):
         writer = _EncoderWriter(src, version, version >= schema.flexible_since, in_slices, codes, errors)
-        # A function needs a body even if the message has no fields. The `yield` makes it a generator.
-        src.line("yield" if in_slices else "pass")
+        if in_slices:
+            src.begin_slices()
+        else:
+            src.line("pass")  # a function needs a body even if the message has no fields
         writer.struct((element or cls).__schema__, "message")
     kind = "counting " if errors is not None else "response " if codes else ""
     return src.compile("encode", f"<{kind}encoder of {(element or cls).__name__} v{version}>")
@@ -347,7 +349,7 @@ class _EncoderWriter:
                     self._value(item, False, element)
                     self._flush()
                     if self.in_slices:
-                        src.line("yield")
+                        src.count_item()
 
     def _tagged_fields(self, known: list[Field], owner: str) -> None:
         """Generate code for tagged fields.

@@ -7,6 +7,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+# A sliced codec yields after this many array items, on all levels together. A yield costs as much as a short item.
+ITEMS_PER_YIELD = 32
+
 
 class FunctionSource:
     """The source code of one function and its global names."""
@@ -27,6 +30,16 @@ class FunctionSource:
         self._depth += 1
         yield
         self._depth -= 1
+
+    def begin_slices(self) -> None:
+        """Make the function a generator, even if it calls `count_item` nowhere."""
+        self.line("item_count = 0")
+        self.line("yield")
+
+    def count_item(self) -> None:
+        self.line("item_count += 1")
+        with self.block(f"if not item_count % {ITEMS_PER_YIELD}:"):
+            self.line("yield")
 
     def name(self, stem: str) -> str:
         """A name that is unique in this function."""

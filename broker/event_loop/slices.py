@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Coroutine, Generator, Iterable
+from collections.abc import Callable, Coroutine, Generator, Iterable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
@@ -46,6 +46,8 @@ PAUSE_FACTORS = (4, 2, 1)
 DECODED_AT_ONCE_BYTES_MAX = 64 * 1024
 # A request with at most this many elements, such as topics and partitions, is handled without a pause.
 ELEMENTS_AT_ONCE_MAX = 100
+# How many items `in_steps` puts into one step.
+ITEMS_PER_STEP = 32
 
 
 # Runs a function, charges its time to a client's request quota, and returns the function's result.
@@ -82,6 +84,20 @@ def collect(items: Iterable[T]) -> Steps[list[T]]:
         found.append(item)
         yield
     return found
+
+
+def in_steps(items: Sequence[T]) -> Iterable[Sequence[T]]:
+    """The items for each step, for work that takes so little time for one item that a `yield` would double it."""
+    if len(items) <= ITEMS_PER_STEP:
+        return (items,)
+    return (items[start : start + ITEMS_PER_STEP] for start in range(0, len(items), ITEMS_PER_STEP))
+
+
+def result_of(work: Coroutine[Any, Any, T]) -> Steps[T]:
+    """Wait for a coroutine within steps. It continues if the steps are closed, because others may share its work."""
+    task = start_task(work, TaskKind.AWAITED)
+    yield task
+    return task.result()
 
 
 def count_elements(topics: Iterable[Any]) -> int:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Set
 from functools import partial
 
 from millstream.broker.coordination import Reply
-from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.slices import Steps, in_steps
 from millstream.broker.groups.offset_commits import Commit, TransactionalCommit
 from millstream.broker.groups.offset_expiry import deleted_topic_records
 from millstream.broker.groups.offset_store import Partitions
@@ -31,6 +32,9 @@ from millstream.protocol.primitives import ZERO_UUID
 INVALID_OFFSET = -1
 NO_LEADER_EPOCH = -1
 
+# The offsets of a group by topic, and the partitions whose offset is being committed in a transaction.
+_Stored = tuple[dict[str, Partitions], Set[TopicPartition]]
+
 
 class GroupOffsets:
     def __init__(self, runtime: GroupRuntime) -> None:
@@ -39,31 +43,23 @@ class GroupOffsets:
         self.begin_commit = partial(Commit, runtime)
         self.begin_transactional_commit = partial(TransactionalCommit, runtime)
 
-    async def fetch(
+    def begin_fetch(
         self, request: OffsetFetchRequestGroup, *, require_stable: bool = False
-    ) -> OffsetFetchResponseGroup:
-        """Return the committed offsets of one group (OffsetFetch).
+    ) -> Steps[OffsetFetchResponseGroup]:
+        """Read the offsets of one group now (OffsetFetch). The steps wait until they are committed, and return them.
 
         `require_stable`: return an error for partitions whose offset is being committed in a transaction."""
         group_id = request.group_id
         topics = None if request.topics is None else frozenset([topic.name for topic in request.topics])
 
-        def rule(
-            shard: GroupShard, decision: GroupDecision, reply: Reply[tuple[dict[str, Partitions], Set[TopicPartition]]]
-        ) -> None:
+        def rule(shard: GroupShard, decision: GroupDecision, reply: Reply[_Stored]) -> None:
             group = shard.groups.get(group_id)
             if group is not None:
                 group.check_fetch(request.member_id, request.member_epoch)
             unstable = frozenset(shard.offsets.unstable_partitions(group_id) if require_stable else ())
             decision.reply(reply, (shard.offsets.copy_of_group(group_id, topics), unstable))
 
-        try:
-            committed, unstable = await self._runtime.ask_about(group_id, rule)
-        except KafkaError as error:
-            # As in Kafka: COORDINATOR_NOT_AVAILABLE in this response ends Java's consumers before 3.9.
-            code = ErrorCode.NOT_COORDINATOR if error.code is ErrorCode.COORDINATOR_NOT_AVAILABLE else error.code
-            return OffsetFetchResponseGroup(group_id=group_id, error_code=code)
-        return await self._runtime.slices.run(_fetch(committed, request, unstable))
+        return _fetch(self._runtime.ask_nowait(self._runtime.partition_of(group_id), rule), request)
 
     async def delete(self, request: OffsetDeleteRequest) -> OffsetDeleteResponse:
         """Delete committed offsets of a group (KIP-496). The caller has checked that the topics exist."""
@@ -91,7 +87,7 @@ class GroupOffsets:
 
 
 def _fetch(
-    committed: Mapping[str, Partitions], request: OffsetFetchRequestGroup, unstable: Set[TopicPartition]
+    reply: asyncio.Future[_Stored | KafkaError], request: OffsetFetchRequestGroup
 ) -> Steps[OffsetFetchResponseGroup]:
     """Build the OffsetFetch response of one group, in steps.
 
@@ -101,27 +97,37 @@ def _fetch(
 
     A partition that is requested several times is returned once. Otherwise a small request could cause a huge response,
     because the metadata of an offset can be long."""
+    if not reply.done():
+        yield reply
+    stored = reply.result()
     response = OffsetFetchResponseGroup(group_id=request.group_id)
+    if isinstance(stored, KafkaError):
+        # As in Kafka: COORDINATOR_NOT_AVAILABLE in this response ends Java's consumers before 3.9.
+        is_unavailable = stored.code is ErrorCode.COORDINATOR_NOT_AVAILABLE
+        response.error_code = ErrorCode.NOT_COORDINATOR if is_unavailable else stored.code
+        return response
+    committed, unstable = stored
     topics = request.topics
     if topics is None:
         topics = [
             OffsetFetchRequestTopics(name=topic, partition_indexes=list(partitions))
             for topic, partitions in committed.items()
         ]
-    returned: set[tuple[str, int]] = set()
+    returned_of: dict[str, set[int]] = {}
     for topic in topics:
-        partitions = committed.get(topic.name, {})
+        partitions, returned = committed.get(topic.name, {}), returned_of.setdefault(topic.name, set())
         answer = OffsetFetchResponseTopics(name=topic.name, topic_id=topic.topic_id)
         response.topics.append(answer)
-        for index in topic.partition_indexes:
-            if (topic.name, index) not in returned:
-                returned.add((topic.name, index))
-                if (topic.name, index) in unstable:
+        for some in in_steps(topic.partition_indexes):
+            for index in some:
+                if index in returned:
+                    continue
+                returned.add(index)
+                if unstable and (topic.name, index) in unstable:
                     answer.partitions.append(_without_offset(index, ErrorCode.UNSTABLE_OFFSET_COMMIT))
                 else:
                     answer.partitions.append(_fetch_partition(partitions.get(index), index, topic.topic_id))
             yield
-        yield
     return response
 
 

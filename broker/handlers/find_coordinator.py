@@ -14,7 +14,7 @@ import re
 from collections.abc import Sequence
 
 from millstream.broker.coordination import partition_for
-from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.slices import Steps, result_of
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import split
 from millstream.broker.handler_support.outdated_leaders import require_current_leaders
@@ -44,9 +44,9 @@ SHARE_PARTITION = re.compile(r".*\S.*:[A-Za-z0-9_-]{22}:[0-9]{1,10}", re.DOTALL)
 NO_NODE = -1
 
 
-async def handle(
+def handle(
     services: Services, context: RequestContext, request: FindCoordinatorRequest
-) -> FindCoordinatorResponse:
+) -> Steps[FindCoordinatorResponse]:
     """Find the coordinator of each key. If a key is given several times, it is answered once."""
     require_current_leaders(services, context.session, is_search=True)
     is_batched = context.api_version >= BATCHED_KEYS_MIN_VERSION
@@ -55,12 +55,13 @@ async def handle(
     if request.key_type in TOPICS:
         permission = PERMISSION_FOR[request.key_type]
         name_of = _cluster if permission is CLUSTER_ACTION else str
-        keys, denied = await services.slices.run(split(services, context, permission, keys, name_of))
-    refusal = await _refusal(services, context, request.key_type) if keys else None
+        keys, denied = yield from split(services, context, permission, keys, name_of)
+    refusal = (yield from _refusal(services, context, request.key_type)) if keys else None
     if keys and refusal is None:
-        node_ids = await services.slices.run(_coordinator_ids(services, request.key_type, keys))
-        await services.departures.confirm(node_ids, context.session)
-    found = await services.slices.run(_find_all(services, context, request.key_type, keys, refusal))
+        node_ids = yield from _coordinator_ids(services, request.key_type, keys)
+        if others := node_ids - {services.node_id}:
+            yield from result_of(services.departures.confirm(others, context.session))
+    found = yield from _find_all(services, context, request.key_type, keys, refusal)
     found += [_refused(key, error) for key, error in denied]
     if is_batched:
         return FindCoordinatorResponse(coordinators=found)
@@ -79,11 +80,15 @@ def _cluster(_: str) -> str:
     return CLUSTER_NAME
 
 
-async def _refusal(services: Services, context: RequestContext, key_type: int) -> KafkaError | None:
+def _refusal(services: Services, context: RequestContext, key_type: int) -> Steps[KafkaError | None]:
     """An error that applies to all keys of this type, or None. Creates the internal topic if it is missing."""
     topic = TOPICS.get(key_type)
     if topic is None or (key_type == SHARE_KEY and context.api_version < SHARE_KEY_MIN_VERSION):
         return KafkaError(ErrorCode.INVALID_REQUEST, f"coordinators for key type {key_type} are not supported")
+    return None if services.controller.is_usable(topic) else (yield from result_of(_create(services, topic)))
+
+
+async def _create(services: Services, topic: str) -> KafkaError | None:
     try:
         await services.controller.ensure_internal_topic(topic)
     except KafkaError as error:

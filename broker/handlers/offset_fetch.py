@@ -46,7 +46,7 @@ OVERLOOKED_VERSION = 3
 UNSTABLE_MIN_VERSION = 7
 GROUPS_MIN_VERSION = 8
 TOPIC_ID_MIN_VERSION = 10
-# How many groups of a request are read concurrently. More at once would block the event loop for too long.
+# How many groups of a request wait concurrently, each with a copy of its offsets.
 GROUPS_AT_ONCE = 100
 # The errors of a group while its coordinator moves.
 MOVING = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
@@ -55,18 +55,19 @@ MOVING = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
 LIBRDKAFKA_OFFSET_STORED = -1000
 
 
-async def handle(services: Services, context: RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse:
+def handle(services: Services, context: RequestContext, request: OffsetFetchRequest) -> Steps[OffsetFetchResponse]:
     """Return the offsets of each group. If a group or partition is named several times, it is answered once."""
-    version = context.api_version
-    if version < GROUPS_MIN_VERSION:
-        return await _fetch_one(services, context, request)
-    groups = await services.slices.run(_merge(request.groups))
+    if context.api_version < GROUPS_MIN_VERSION:
+        return (yield from _fetch_one(services, context, request))
+    groups = yield from _merge(request.groups)
     response = OffsetFetchResponse()
     for start in range(0, len(groups), GROUPS_AT_ONCE):
-        some = groups[start : start + GROUPS_AT_ONCE]
-        response.groups += await asyncio.gather(
-            *(_fetch(services, context, group, request.require_stable) for group in some)
-        )
+        begun = []
+        for group in groups[start : start + GROUPS_AT_ONCE]:
+            begun.append((yield from _begin(services, context, group, request.require_stable)))
+            yield
+        for steps in begun:
+            response.groups.append((yield from steps))
     return response
 
 
@@ -83,30 +84,44 @@ def _merge(groups: Sequence[OffsetFetchRequestGroup]) -> Steps[list[OffsetFetchR
     return list(merged.values())
 
 
-async def _fetch(
+def _begin(
     services: Services, context: RequestContext, group: OffsetFetchRequestGroup, require_stable: bool
-) -> OffsetFetchResponseGroup:
-    """The committed offsets of one group.
-
-    If the request names no topics, those that the sender may not describe are omitted."""
-    denied = check(services, context, GROUP_PERMISSION, group.group_id)
-    if denied:
-        return OffsetFetchResponseGroup(group_id=group.group_id, error_code=denied)
+) -> Steps[Steps[OffsetFetchResponseGroup]]:
+    """Ask the coordinator of one group. Returns the steps that wait for it, so that groups can wait concurrently."""
+    if denied := check(services, context, GROUP_PERMISSION, group.group_id):
+        return _failed(group, denied)
     refused: list[OffsetFetchResponseTopics] = []
     named = group.topics
     if named is not None:
-        group.topics, refused = await services.slices.run(_resolve(services, context, named))
+        group.topics, refused = yield from _resolve(services, context, named)
     if services.state.status.is_waking(asyncio.get_running_loop().time()):
-        response = OffsetFetchResponseGroup(group_id=group.group_id, error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+        fetching = _failed(group, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
     else:
-        response = await services.groups.offsets.fetch(group, require_stable=require_stable)
-    needs_unstable = context.session.software.repeats_only_unstable_offset_fetches
-    if needs_unstable and response.error_code in MOVING and context.api_version >= UNSTABLE_MIN_VERSION:
-        response.topics = await services.slices.run(_to_ask_again(named or ()))
+        fetching = services.groups.offsets.begin_fetch(group, require_stable=require_stable)
+    return _complete(services, context, fetching, named, refused)
+
+
+def _failed(group: OffsetFetchRequestGroup, code: ErrorCode) -> Steps[OffsetFetchResponseGroup]:
+    yield
+    return OffsetFetchResponseGroup(group_id=group.group_id, error_code=code)
+
+
+def _complete(
+    services: Services,
+    context: RequestContext,
+    fetching: Steps[OffsetFetchResponseGroup],
+    named: Sequence[OffsetFetchRequestTopics] | None,
+    refused: list[OffsetFetchResponseTopics],
+) -> Steps[OffsetFetchResponseGroup]:
+    """If the request has `named` no topics, those that the sender may not describe are omitted."""
+    response = yield from fetching
     if response.error_code:
+        needs_unstable = context.session.software.repeats_only_unstable_offset_fetches
+        if needs_unstable and response.error_code in MOVING and context.api_version >= UNSTABLE_MIN_VERSION:
+            response.topics = yield from _to_ask_again(named or ())
         return response
-    if group.topics is None:
-        await services.slices.run(remove_hidden(services, context, OffsetFetchResponse(groups=[response])))
+    if named is None:
+        yield from remove_hidden(services, context, OffsetFetchResponse(groups=[response]))
         if context.api_version >= TOPIC_ID_MIN_VERSION:
             response.topics = _with_ids(services.metadata.image, response.topics)
     response.topics += refused
@@ -168,15 +183,15 @@ def _with_ids(image: MetadataImage, topics: list[OffsetFetchResponseTopics]) -> 
 # --- v1–v7: one group ----------------------------------------------------------------------------------------------
 
 
-async def _fetch_one(services: Services, context: RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse:
+def _fetch_one(services: Services, context: RequestContext, request: OffsetFetchRequest) -> Steps[OffsetFetchResponse]:
     group = OffsetFetchRequestGroup(group_id=request.group_id, topics=None)
     if request.topics is not None:
         group.topics = [
             OffsetFetchRequestTopics(name=topic.name, partition_indexes=topic.partition_indexes)
             for topic in request.topics
         ]
-    fetched = await _fetch(services, context, group, request.require_stable)
-    return await services.slices.run(_as_before_v8(context, request, fetched))
+    fetching = yield from _begin(services, context, group, request.require_stable)
+    return (yield from _as_before_v8(context, request, (yield from fetching)))
 
 
 def _as_before_v8(

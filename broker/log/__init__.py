@@ -96,8 +96,8 @@ from millstream.broker.log.segments.indexes import (
     encode_aborted,
 )
 from millstream.broker.log.segments.leader_epochs import LeaderEpochs
-from millstream.broker.log.segments.reading import ReadResult, TimestampOffset, time_in_batch, whole_batches
-from millstream.broker.log.segments.segment import Damage, Segment, offsets_text
+from millstream.broker.log.segments.reading import ReadResult, time_in_batch, whole_batches
+from millstream.broker.log.segments.segment import Damage, Segment, TimestampOffset, offsets_text
 from millstream.broker.log.segments.segment_check import STEP_BYTES, check_segment, is_damaged_at, sync_damage_markers
 from millstream.broker.log.segments.stored_slices import NEVER_STORED, StoredSlice
 from millstream.broker.log.segments.validation import (

@@ -139,10 +139,12 @@ class PendingResponse:
             steps = encode(response, out, detached, self._note_error)
         for _ in steps:
             if len(out) > RESPONSE_BYTES_MAX:
-                self._refuse_size()
-                return
+                break
             yield
-        self._finish(out, detached)
+        if len(out) > RESPONSE_BYTES_MAX:
+            self._refuse_size()
+        else:
+            self._finish(out, detached)
 
     def _note_error(self, code: int, /, *owners: Any) -> None:
         self.connection.session.activity.note_error(owners[-1].__schema__.api, code, *owners)

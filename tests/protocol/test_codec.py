@@ -38,11 +38,13 @@ from millstream.protocol.messages.fetch import (
     ReplicaState,
 )
 from millstream.protocol.messages.groups import DeletableGroupResult, DeleteGroupsResponse, HeartbeatRequest
+from millstream.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from millstream.protocol.messages.transactions import InitProducerIdRequest
 from millstream.protocol.primitives import put_uvarint, read_uvarint, uvarint
 from millstream.protocol.schema import Message
+from millstream.protocol.source import ITEMS_PER_YIELD
 
 
 def test_every_api_has_a_request_and_a_response_class() -> None:
@@ -85,6 +87,15 @@ def test_sliced_codec_returns_the_same_result(cls: type[Message]) -> None:
         while True:
             next(steps)
     assert end.value.value == (message, len(out))
+
+
+@pytest.mark.parametrize(("topics", "partitions"), [(1, 3199), (3200, 0), (800, 3)])
+def test_sliced_codec_yields_regularly_however_the_items_are_nested(topics: int, partitions: int) -> None:
+    message = ListOffsetsRequest(topics=[ListOffsetsTopic(partitions=[ListOffsetsPartition()] * partitions)] * topics)
+    out, expected = bytearray(), 1 + 3200 // ITEMS_PER_YIELD
+
+    assert len(list(sliced_encoder(ListOffsetsRequest, 7)(message, out))) == expected
+    assert len(list(sliced_decoder(ListOffsetsRequest, 7)(memoryview(out), 0))) == expected
 
 
 def test_encoder_appends_to_the_output() -> None:

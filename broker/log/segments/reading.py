@@ -13,12 +13,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain
 from struct import Struct
 from typing import Protocol
 
 from millstream.broker.log.segments.header_check import confirmed_bytes
 from millstream.broker.log.segments.log_segments import LogSegments
-from millstream.broker.log.segments.segment import Segment
+from millstream.broker.log.segments.segment import Segment, TimeSearch, TimestampOffset
 from millstream.broker.log.segments.segment_check import CheckedLog
 from millstream.broker.log.segments.stored_slices import SliceCheck, StoredSlice
 from millstream.broker.log.segments.validation import stored_outlines
@@ -45,13 +46,6 @@ class ReadResult:
     records: bytes | memoryview
     end_offset: int
     stored: StoredSlice | None = None
-
-
-@dataclass(slots=True)
-class TimestampOffset:
-    offset: int
-    timestamp: int
-    leader_epoch: int
 
 
 class BatchFile(Protocol):
@@ -286,18 +280,24 @@ def time_in_batch(header: BatchHeader, offset: int, read: Callable[[], Buffer]) 
 
 
 def _first_at_or_after(log: CheckedLog, segment: Segment, timestamp: int, start_offset: int) -> TimestampOffset | None:
+    if (last := segment.last_search) is not None:
+        asked, former_start_offset, found = last
+        if asked <= timestamp <= found.timestamp and former_start_offset <= start_offset <= found.offset:
+            return found
     next_offset = max(segment.time_floor(timestamp - 1), start_offset)
     start = segment.find_batch(next_offset)
     if start is None:
         return None
-    for position, header in segment.scan(start[0]):
+    for position, header in chain([start], segment.scan(start[0] + start[1].size_bytes)):
         expected_offset, next_offset = next_offset, header.next_offset
         if header.max_timestamp < timestamp or header.last_offset < start_offset:
             continue
         confirmed_bytes(log, segment, position, expected_offset, 0)  # raises if the header is damaged
         for offset, record_timestamp, _, _, _, _ in _outlines(segment, position, header):
             if record_timestamp >= timestamp and offset >= start_offset:
-                return TimestampOffset(offset, record_timestamp, header.partition_leader_epoch)
+                found = TimestampOffset(offset, record_timestamp, header.partition_leader_epoch)
+                segment.last_search = TimeSearch(timestamp, start_offset, found)
+                return found
     return None
 
 

@@ -21,7 +21,7 @@ TOPIC_ID, OTHER_ID = b"\x01" * 16, b"\x02" * 16
 
 def fetch(world: GroupWorld, *partitions: int, topic_id: bytes = bytes(16), group: str = "g") -> list[Any]:
     topics = [OffsetFetchRequestTopics(name="orders", topic_id=topic_id, partition_indexes=list(partitions))]
-    asked = world.ask(world.coordinator.offsets.fetch(OffsetFetchRequestGroup(group_id=group, topics=topics)))
+    asked = world.ask(world.fetch_offsets(OffsetFetchRequestGroup(group_id=group, topics=topics)))
     assert asked.error is ErrorCode.NONE
     return list(asked.response.topics[0].partitions)
 
@@ -113,7 +113,7 @@ def test_offsets_are_visible_only_when_their_record_is_committed(world: GroupWor
     world.partition.hold()
     asked = world.commit(5)
     assert asked.is_waiting
-    reading = world.ask(world.coordinator.offsets.fetch(OffsetFetchRequestGroup(group_id="g", topics=None)))
+    reading = world.ask(world.fetch_offsets(OffsetFetchRequestGroup(group_id="g", topics=None)))
     assert reading.is_waiting, "an uncommitted offset must not be visible"
     world.partition.release()
     world.loop.settle()

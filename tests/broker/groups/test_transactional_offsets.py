@@ -74,7 +74,7 @@ def stable_offset(world: GroupWorld) -> tuple[ErrorCode, int]:
     """Error code and offset of `orders` 0, as a consumer with require_stable gets them."""
     topics = [OffsetFetchRequestTopics(name="orders", partition_indexes=[0])]
     request = OffsetFetchRequestGroup(group_id="g", topics=topics)
-    response = world.ask(world.coordinator.offsets.fetch(request, require_stable=True)).response
+    response = world.ask(world.fetch_offsets(request, require_stable=True)).response
     [partition] = response.topics[0].partitions
     return ErrorCode(partition.error_code), partition.committed_offset
 

@@ -60,6 +60,34 @@ def test_offset_for_timestamp_ignores_records_outside_of_the_visible_range() -> 
     assert found.offset == 5
 
 
+def test_offset_for_timestamp_reads_nothing_when_the_last_search_has_the_answer() -> None:
+    log, reads = with_times(0, 100, 200).log, []
+    assert log.offset_for_timestamp(NOW_MS + 10, max_offset=3).offset == 1
+    log.disk.before_read = lambda *read: reads.append(read)
+
+    assert [log.offset_for_timestamp(NOW_MS + time, max_offset=3).offset for time in (10, 60, 100)] == [1, 1, 1]
+    assert log.offset_for_timestamp(NOW_MS + 60, max_offset=1) is None
+    assert not reads
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_offset_for_timestamp_equals_a_search_of_all_records_while_the_log_changes(seed) -> None:
+    rng, on_disk, times = Random(seed), LogOnDisk(CONFIG), []
+    log, wanted = on_disk.log, 5
+    for _ in range(150):
+        times.append(rng.randrange(12))
+        on_disk.append(batch(b"x", timestamp=NOW_MS + times[-1]))
+        if rng.random() < 0.2:
+            log.advance_log_start(rng.randint(log.log_start_offset, min(len(times), log.log_start_offset + 3)))
+        elif rng.random() < 0.2:
+            del times[rng.randint(log.log_start_offset, len(times)) :]
+            log.truncate_to(len(times))
+        wanted = min(max(wanted + rng.randint(-1, 1), 0), 12)
+        found = log.offset_for_timestamp(NOW_MS + wanted, max_offset=len(times))
+        later = [offset for offset in range(log.log_start_offset, len(times)) if times[offset] >= wanted]
+        assert (found and found.offset) == min(later, default=None)
+
+
 def test_offset_of_max_timestamp_returns_the_first_record_with_it() -> None:
     on_disk = with_times(*[1, 2] * 6, 99, *[1, 2] * 6, 99, 3)
     found = on_disk.log.offset_of_max_timestamp(max_offset=27)

@@ -33,6 +33,7 @@ from millstream.protocol.messages.committed_offsets import (
 )
 from millstream.protocol.messages.controller import BrokerHeartbeatRequest, BrokerHeartbeatResponse
 from millstream.protocol.messages.internal import RaftMessagesRequest
+from millstream.protocol.source import ITEMS_PER_YIELD
 
 VERSION = 1
 OFFSET_FETCH_VERSION = 9
@@ -198,7 +199,7 @@ def test_large_response_is_decoded_in_slices(is_valid: bool) -> None:
         else:
             with pytest.raises(PeerUnreachable):
                 await asked
-        assert next(steps) > TOPICS / 2, "each topic is a step"
+        assert next(steps) > TOPICS / ITEMS_PER_YIELD, "a step has few topics"
 
     run_scenario(scenario)
 

@@ -12,6 +12,7 @@ from support.share_groups import StateWorld
 from support.share_groups.states import GROUP, PARTITION
 
 from millstream.broker.coordination.records import batches
+from millstream.broker.event_loop.slices import SLICE_MS
 from millstream.broker.metadata import MetadataPublisher, RemoveTopicRecord
 from millstream.broker.share_coordinator.coordinator import (
     PARTITIONS_PER_DECISION,
@@ -230,12 +231,12 @@ def test_busy_log_is_pruned_before_the_interval_is_over(world, monkeypatch):
 
 
 class BusyWorld(StateWorld):
-    """Each step of long work takes a millisecond, so it needs many slices."""
+    """Each step of long work nearly fills a slice, so the work needs many."""
 
     worked_ms = 0
 
     def working_ms(self) -> int:
-        self.worked_ms += 1
+        self.worked_ms += SLICE_MS - 1
         return self.worked_ms
 
 

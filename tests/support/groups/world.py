@@ -304,9 +304,12 @@ class GroupWorld:
         topics = (await response_of(commit)).topics
         return {(topic.name, each.partition_index): each.error_code for topic in topics for each in topic.partitions}
 
+    async def fetch_offsets(self, request: OffsetFetchRequestGroup, *, require_stable: bool = False):
+        return await self.slices.run(self.coordinator.offsets.begin_fetch(request, require_stable=require_stable))
+
     def committed(self, group: str = "g") -> dict[tuple[str, int], int]:
         """All offsets of a group, as returned by OffsetFetch."""
-        asked = self.ask(self.coordinator.offsets.fetch(OffsetFetchRequestGroup(group_id=group, topics=None)))
+        asked = self.ask(self.fetch_offsets(OffsetFetchRequestGroup(group_id=group, topics=None)))
         assert asked.error is ErrorCode.NONE
         return {
             (topic.name, partition.partition_index): partition.committed_offset
