@@ -26,9 +26,8 @@ from millstream.broker.client.errors import (
 from millstream.broker.platform.keepalive import keep_alive, limit_retransmissions
 from millstream.broker.platform.real_time import monotonic_s
 from millstream.broker.text.hosts import certificate_name, host_and_port
-from millstream.protocol import ApiKey, ErrorCode, ProtocolError, Request, Response, decode, encode
+from millstream.protocol import ApiKey, ErrorCode, ProtocolError, Request, Response, decode, encoder
 from millstream.protocol.api_keys import PrivateApiKey
-from millstream.protocol.framing import frame
 from millstream.protocol.headers import RequestHeader, decode_response_header, encode_request_header
 from millstream.protocol.messages import RESPONSES
 from millstream.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
@@ -345,8 +344,9 @@ def _receive(connected: socket.socket, response_class: type[R], header: RequestH
 
 
 def _write(connected: socket.socket, request: Request, header: RequestHeader) -> None:
+    data = bytearray(_SIZE.size) + encode_request_header(header)
     try:
-        data = encode(request, header.api_version)
+        encoder(type(request), header.api_version)(request, data)  # in place, because records are large
     except struct.error:
         raise InvalidArgument("a number is too large for Kafka's protocol") from None
     except UnicodeEncodeError:  # the message omits the text, which may be a secret
@@ -354,7 +354,8 @@ def _write(connected: socket.socket, request: Request, header: RequestHeader) ->
     if header.api_key == ApiKey.PRODUCE or len(data) > SMALL_REQUEST_BYTES_MAX:
         # These can fill the buffers of a broker that throttles this client. Its host then takes no bytes for long.
         limit_retransmissions(connected, 0)
-    connected.sendall(frame(encode_request_header(header), data))
+    _SIZE.pack_into(data, 0, len(data) - _SIZE.size)
+    connected.sendall(data)
 
 
 def _read(connected: socket.socket, size: int) -> bytearray:

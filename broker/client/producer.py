@@ -249,7 +249,8 @@ class Producer:
         Raises MissingPartition after it has added the records before, or KafkaError if a broker refuses a batch."""
         count = len(records.numbers)
         value_bytes = sum(map(len, filter(None, records.keys))) + sum(map(len, filter(None, records.values)))
-        header_bytes = sum([len(name) + len(value or b"") for name, value in chain.from_iterable(records.headers)])
+        headers = chain.from_iterable(filter(None, records.headers))
+        header_bytes = sum([len(name) + len(value or b"") for name, value in headers])
         size = value_bytes + header_bytes + count * RECORD_OVERHEAD_BYTES
         if size > STICKY_BYTES and count > 1:
             self.add_all(records.part(0, count // 2))
