@@ -32,6 +32,7 @@ from laboratory.schema_peer import PARTITIONS
 KEYS = 50_000
 TIMEOUT_S = 600
 HEADERS = "-H source=import -H trace=4bf92f3577b34da6a3ce929d0e0e4736 -H type=order"
+NOTES = ("leave with Zoë", "оставьте у двери", "请放在门口。", "اتركه عند الباب", "“thanks” 🙂")
 MILLSTREAM = f"{shlex.quote(sys.executable)} -P -m millstream"
 SCHEMA_PEER = shlex.join([sys.executable, "-P", schema_peer.__file__])
 KCAT_PRODUCE = "kcat -b $BROKERS -P -t $TOPIC -X enable.idempotence=true"
@@ -45,11 +46,12 @@ KCAT_CONSUME = (
 class Shape(StrEnum):
     ORDERS = "orders"  # about 220 bytes of JSON
     HEADERS = "headers"  # orders with three headers
+    LETTERS = "letters"  # orders with notes in many alphabets
     SMALL = "small"  # 20 bytes
     LARGE = "large"  # 100 KB
 
 
-RECORDS = {Shape.ORDERS: 500_000, Shape.HEADERS: 500_000, Shape.SMALL: 2_000_000, Shape.LARGE: 1000}
+RECORDS = dict.fromkeys(Shape, 500_000) | {Shape.SMALL: 2_000_000, Shape.LARGE: 1000}
 
 
 class Job(NamedTuple):
@@ -108,12 +110,12 @@ def line_of(shape: Shape, number: int, generator: random.Random) -> str:
     order = {
         "id": number,
         "customer": str(uuid.UUID(int=generator.getrandbits(128))),
-        "note": "leave at reception",
+        "note": generator.choice(NOTES) if shape is Shape.LETTERS else "leave at reception",
         "status": generator.choice(schema_peer.STATUSES),
         "total": generator.randrange(100_000) / 100,
         "items": [{"sku": f"sku-{generator.randrange(100_000)}", "count": generator.randint(1, 9)} for _ in items],
     }
-    return json.dumps(order)
+    return json.dumps(order, ensure_ascii=False)
 
 
 def jobs(shape: Shape, count: int) -> Iterator[Job]:

@@ -10,7 +10,7 @@ from style.source_files import ROOT
 
 @pytest.mark.exhaustive
 @pytest.mark.skipif(shutil.which("kcat") is None, reason="kcat is not installed (apt-get install kcat)")
-@pytest.mark.parametrize(("shape", "job_count"), [("orders", 12), ("headers", 6)])
+@pytest.mark.parametrize(("shape", "job_count"), [("orders", 12), ("headers", 6), ("letters", 6)])
 def test_each_job_moves_all_records_and_has_a_ratio(shape, job_count):
     options = ["--shape", shape, "--records", "50", "--rounds", "1"]
 
