@@ -18,6 +18,7 @@ from itertools import chain
 
 import msgspec
 
+from millstream.broker.extensions.record_files.json_usual import usual_timestamps
 from millstream.broker.extensions.record_files.lines import (
     BLOCK_LINES_MAX,
     USUAL_LINE_BYTES_MAX,
@@ -25,6 +26,7 @@ from millstream.broker.extensions.record_files.lines import (
     LineLimit,
     Lines,
     WrongFormat,
+    split_lines,
 )
 from millstream.broker.text.exact_json import NOT_DECODED
 
@@ -94,11 +96,13 @@ class JsonDocuments:
         text = bytes(self._rest)
         if self._column or (b"\r" in text and b"\r" in (text := text.replace(b"\r\n", b"\n"))[:-1]):
             return None
-        lines = text.split(b"\n")
+        lines = split_lines(text)
         rest = lines.pop()
-        if not lines or not are_documents(lines, _check_object if self._splits_short_list() else _check_any):
+        oldest = usual_timestamps(lines) if self._short_lists is ShortLists.ALWAYS else None
+        check = _check_object if self._splits_short_list() else _check_any
+        if not lines or (oldest is None and not are_documents(lines, check)):
             return None
-        block = Lines.after(max(self._line - 1, self._last_number), lines, read_bytes)
+        block = Lines.after(max(self._line - 1, self._last_number), lines, read_bytes)._replace(oldest=oldest)
         self._rest, self._line, self._last_number = bytearray(rest), self._line + len(lines), block.last_number
         return block
 

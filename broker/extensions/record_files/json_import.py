@@ -16,7 +16,7 @@ from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.extensions.record_files.json_documents import ONE_LINE_EACH
 from millstream.broker.extensions.record_files.json_export import original_of, plain_field
-from millstream.broker.extensions.record_files.json_usual import usual_records, usual_timestamps
+from millstream.broker.extensions.record_files.json_usual import exported_records, usual_records, usual_timestamps
 from millstream.broker.extensions.record_files.lines import Lines
 from millstream.broker.extensions.record_files.parsing import Encoders, Reporter, each_line
 from millstream.broker.schemas.values.framing import SIDES, Side, framed, schema_header, with_schema_header
@@ -75,7 +75,8 @@ class JsonParser:
         )
 
     def __call__(self, lines: Lines) -> NewRecords:
-        return (None if self._has_schemas else usual_records(lines)) or each_line(self._parse, lines)
+        usual = None if self._has_schemas else exported_records(lines) or usual_records(lines)
+        return usual or each_line(self._parse, lines)
 
     def _parse(self, number: int, line: bytes) -> NewRecord | None:
         self._reporter.number = number
@@ -263,7 +264,7 @@ def _decode_base64(text: Any, name: str) -> bytes:
 
 def has_old_record(lines: Lines, retention: RetentionCheck) -> bool:
     """Whether a JSON line may be older than the retention. It encodes no record."""
-    usual = usual_timestamps(lines.texts)
+    usual = usual_timestamps(lines.texts) if lines.oldest is None else lines.oldest
     return any(map(retention.is_old, map(_timestamp_of, lines.texts) if usual is None else usual))
 
 

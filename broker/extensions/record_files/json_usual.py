@@ -1,7 +1,8 @@
-"""The fast path of json_import.py: msgspec reads a block whose lines have no schemas and no mistakes."""
+"""The fast paths of json_import.py: msgspec reads a block whose lines have no schemas and no mistakes."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Annotated
 
@@ -14,6 +15,12 @@ from millstream.broker.text.exact_json import NOT_DECODED, keeps_all_names
 from millstream.broker.text.times import looks_like_seconds
 
 _Number = Annotated[int, msgspec.Meta(ge=-(2**63) + 1, le=2**63 - 1)]
+# A line of json_export.py without schemas, Base64 and headers. Its layout proves that it has each name once.
+_EXPORTED = re.compile(
+    rb'\{"topic": "[-.\w]*+", "partition": ([^,]++), "partition_count": [1-9][0-9]*+, "offset": (?:[1-9][0-9]*+|0), '
+    rb'"timestamp": ([^,]++), "key": ([^,]++), "value": (.+), "headers": \[\]\}',
+    re.DOTALL,
+)
 
 
 class _Header(msgspec.Struct, forbid_unknown_fields=True, gc=False):
@@ -43,6 +50,25 @@ class _Times(msgspec.Struct, gc=False):
 
 
 _LINES, _TIMES = msgspec.json.Decoder(_Line), msgspec.json.Decoder(_Times)
+_NUMBERS, _TEXTS = msgspec.json.Decoder(list[_Number]), msgspec.json.Decoder(list[str | None])
+
+
+def exported_records(lines: Lines) -> NewRecords | None:
+    """Like `usual_records`, but faster, and only for the lines of `_EXPORTED`. It decodes each field as one list."""
+    rows = []
+    for text in lines.texts:
+        if (found := _EXPORTED.fullmatch(text)) is None:
+            return None
+        rows.append(found.groups())
+    # No string can contain this separator. So each line gives at least one item, and the counts show if only one.
+    lists = [b"[%b]" % b",\n".join(column) for column in zip(*rows, strict=True)]
+    try:
+        partitions, timestamps = map(_NUMBERS.decode, lists[:2])
+        keys, values = ([None if each is None else each.encode() for each in _TEXTS.decode(one)] for one in lists[2:])
+    except NOT_DECODED:
+        return None
+    records = NewRecords(lines.numbers, keys, values, [()] * len(rows), partitions, timestamps)
+    return records if set(map(len, records)) == {len(rows)} else None
 
 
 def usual_records(lines: Lines) -> NewRecords | None:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import codecs
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import compress
+from io import BytesIO
+from itertools import compress, repeat
 from typing import NamedTuple
 
 from millstream.broker.client.errors import ClientError
@@ -17,6 +18,8 @@ USUAL_LINE_BYTES_MAX = 1024 * 1024
 LINE_BYTES_MAX = 1 << 30
 # More blank lines in a row than these are not an editor's leftovers.
 BLANK_END_LINES_MAX = 100_000
+# Shorter lines are found faster by `bytes.split`, and longer ones by a file object.
+_LONG_LINE_BYTES = 128
 # Old Windows tools end a file with Ctrl-Z.
 BLANK = b" \t\r\n\x1a"
 
@@ -28,13 +31,15 @@ class Lines(NamedTuple):
     """A block of the texts of records, each with the number of its first line.
 
     `last_number` also counts lines that are no records. `read_bytes` is what the block took in the file.
-    `is_verbatim` says that the reader of plain lines would give the same texts."""
+    `is_verbatim` says that the reader of plain lines would give the same texts. `oldest` has the `usual_timestamps` of
+    whole records, if the reader has found them while it parsed the texts."""
 
     numbers: Sequence[int]
     texts: Sequence[bytes]
     last_number: int
     read_bytes: int = 0
     is_verbatim: bool = False
+    oldest: Sequence[int] | None = None
 
     @classmethod
     def after(cls, number: int, texts: Sequence[bytes], read_bytes: int) -> Lines:
@@ -73,12 +78,20 @@ class LineLimit:
             raise UnreadableLine(number, f"{name} is longer than {self.setting or f'{self.bytes_max} bytes'}")
 
 
+def split_lines(data: bytes) -> list[bytes]:
+    """`data.split(b"\\n")`. A sample of the data chooses the faster way."""
+    if data.count(b"\n", 0, 16 * _LONG_LINE_BYTES) > 16:
+        return data.split(b"\n")
+    lines = list(map(bytes.removesuffix, BytesIO(data), repeat(b"\n")))
+    return [*lines, b""] if data[-1:] in b"\n" else lines
+
+
 def plain_lines(chunks: Chunks, limit: Callable[[], LineLimit], line_end: bytes = b"\r") -> Iterator[Lines]:
     """Yields lines as soon as they are complete, without their `line_end`. The last one needs no newline."""
     parts: list[bytes] = []  # of a line that is not complete
     count = size = 0
     for data, read_bytes in chunks:
-        lines = data.split(b"\n")
+        lines = split_lines(data)
         parts.append(lines[0])
         size += len(lines[0])
         if size > USUAL_LINE_BYTES_MAX:

@@ -10,8 +10,8 @@ from support.record_lines import block_of
 
 from millstream.broker.extensions.record_files.json_export import json_lines, plain_field
 from millstream.broker.extensions.record_files.json_import import JsonParser
-from millstream.broker.extensions.record_files.json_usual import usual_records
-from millstream.broker.extensions.record_files.lines import InvalidLine
+from millstream.broker.extensions.record_files.json_usual import exported_records, usual_records
+from millstream.broker.extensions.record_files.lines import InvalidLine, split_lines
 from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS, Reporter
 from millstream.broker.extensions.record_files.templates import Block, no_schema
 from millstream.broker.text.exact_json import (
@@ -69,6 +69,44 @@ def test_fast_path_declines_a_block_or_gives_the_same_records(texts):
     records = usual_records(block_of(*lines))
 
     assert records is None or rows_of(records) == general_rows(lines)
+
+
+EXPORTED = (
+    '{{"topic": "t", "partition": {}, "partition_count": 3, "offset": {}, "timestamp": {}, "key": {}, "value": {}, '
+    '"headers": [{}]}}'
+)
+VALID_FIELDS = ("1", "0", "-1", '"k"', '"v, \\"headers\\": []"', "")
+# Each could move the end of a field, of its list, or of a line.
+PIECES = st.sampled_from(
+    ['"a", "b"', '"a", "key": "b"', '"a', 'a"', "1],[2", "],[", "]", " ", "07", '"a", "headers": []']
+)
+CHANGES = st.dictionaries(st.integers(0, 5), PIECES | STRINGS | NUMBERS | HEADERS, max_size=2)
+
+
+@given(st.lists(CHANGES, max_size=3))
+@example([{4: '"a'}, {4: 'a"'}, {4: '"a", "b"'}])
+@example([{4: '"a", "value": "b"'}])
+@example([{1: "07"}])
+def test_path_for_exports_declines_a_block_or_gives_the_same_records(changes):
+    lines = [EXPORTED.format(*(dict(enumerate(VALID_FIELDS)) | each).values()).encode() for each in changes]
+
+    records = exported_records(block_of(*lines))
+
+    assert records is None or rows_of(records) == general_rows(lines)
+
+
+def test_export_with_any_text_takes_the_path_for_exports():
+    records = [Record(0, -1, None, 'Zoë, "\n🙂'.encode(), []), Record(10, 5, b"", None, [])]
+    lines = json_lines(Block("a.b-c_1", 2, RecordColumns.of(records), 3), no_schema).splitlines()
+
+    assert [row[1:] for row in rows_of(exported_records(block_of(*lines)))] == [
+        (each.key, each.value, each.headers, 2, each.timestamp) for each in records
+    ]
+
+
+@given(st.lists(st.sampled_from([b"\n", b"\r", b"a", b"long" * 100])).map(b"".join))
+def test_lines_of_any_length_are_split_alike(data):
+    assert split_lines(data) == data.split(b"\n")
 
 
 @pytest.mark.parametrize(
