@@ -1,5 +1,6 @@
 """Runs the `console` blocks of the guides on real nodes, and compares their output."""
 
+import json
 import re
 from contextlib import closing
 
@@ -21,6 +22,19 @@ def guide(name, directory, cluster, places=None):
 def test_command_line_guide_shows_the_real_output(tmp_path):
     with millstream.Cluster() as cluster, guide("command-line.md", tmp_path, cluster) as page:
         page.run_through("--from-beginning")
+
+
+def test_duckdb_turns_csv_into_keyed_records_and_a_topic_into_parquet(tmp_path):
+    (tmp_path / "sales.csv").write_text('id,item,total\n7,"Tea, ""green""\nloose",2.5\n8,Café,\n', encoding="utf-8")
+    rows = [{"id": 7, "item": 'Tea, "green"\nloose', "total": 2.5}, {"id": 8, "item": "Café", "total": None}]
+    with millstream.Cluster() as cluster:
+        page = guide("command-line.md", tmp_path, cluster)
+        [lines] = [block for block in page.blocks("sh") if "duckdb" in block]
+
+        page.shell(lines).check_returncode()
+
+        assert {each.key: json.loads(each.value) for each in cluster.records("sales")} == {b"7": rows[0], b"8": rows[1]}
+    assert json.loads(page.shell("""duckdb -json -c "FROM 'sales.parquet' ORDER BY id" """).stdout) == rows
 
 
 def test_setup_guide_shows_the_real_output(tmp_path):

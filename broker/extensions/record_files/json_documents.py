@@ -39,6 +39,8 @@ DOCUMENT_BYTES_MAX = 32 * 1024 * 1024
 _MARK = "\xef\xbb\xbf"
 _GAP = re.compile(rf"(?:[ \t\r,\x1a]+|{_MARK})*")
 _GAPS = re.compile(r"[ \t\r\n,\x1a]*")
+# Database viewers and shells write comments around the documents that they export.
+_COMMENT = re.compile(r"(?://|#|--)[^\r\n]*|/\*(?s:.*?)(?:\*/|\Z)")
 _SPACES = re.compile(r"[ \t\r]*")
 _INDENTATION = re.compile(r"[\r\n][ \t\r\n]*")
 # Only positions matter, so objects and numbers are not built. Unlike msgspec, this accepts the NaN that Python writes.
@@ -136,6 +138,11 @@ class JsonDocuments:
                 if self._keeps_blank and not self._column and text[position:start] in ("", "\r"):
                     yield self._line, ""
                 position, self._line, self._column = start + 1, self._line + 1, 0
+                continue
+            if (after := _end_of(_COMMENT, text, start)) == len(text) and not is_last:
+                break
+            if start < after < len(text):
+                (self._line, self._column), position = self._place(text, position, after), after
                 continue
             end = self._end_of_document(text, position, start, is_last=is_last)
             if end is None or (following := _end_of(_SPACES, text, end)) == len(text):

@@ -63,6 +63,7 @@ JSON_LAYOUTS = {
     "no separator": (lambda values: "".join(map(dumped, values)), ["a.json", "a.jsonl"]),
     "indented": (lambda values: "\n".join(dumped(each, 2) for each in values), ["a.json", "a.txt", None]),
     "mixed": (lambda values: " ".join(dumped(each, n % 2 or None) for n, each in enumerate(values)), ["a.json"]),
+    "comments": (lambda values: "".join(f"/* {{\n */ {dumped(each, 1)} // [\n" for each in values), ["a.json"]),
     "list": (dumped, ["a.json"]),
     "indented list": (lambda values: dumped(values, "\t") + "\n", ["a.json", "a.log", None]),
     "leading commas": (lambda values: "[" + "\n,".join(map(dumped, values)) + "\n]", ["a.json", None]),

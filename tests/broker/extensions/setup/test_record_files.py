@@ -115,11 +115,10 @@ def test_each_value_of_indented_json_is_one_record(saved, name):
 @pytest.mark.parametrize(
     "comment", ["/* 1 */\n", "/* 1 */ ", "\n/**\n * {\n\n */\r\n\r\n", "// a\n", "# ö\n", "-- 2\n"]
 )
-def test_indented_json_with_comments_is_refused(saved, comment):
-    order = json.dumps(ORDERS[0], indent=4)
-    for text in (comment + order, f"{order}\n{comment}{order}"):
-        with pytest.raises(BenchError, match="If each line is meant as a record"):
-            payload.read_lines(saved(text).path)
+def test_comments_around_documents_are_no_records(saved, comment):
+    text = "".join(f"{comment}{json.dumps(each, indent=4)}\n" for each in ORDERS)
+
+    assert values(saved(text)) == LINES.encode().splitlines()
 
 
 @pytest.mark.parametrize("text", ["# a\n[part]\n  b=1", "/*.log\nb", "# a\n" + LINES])
@@ -251,6 +250,7 @@ def refusal(file):
         ("r.jsonl", '{"id": 0}\n{"id": 1\n{"id": 2}', "line 2: the JSON is not valid: Expecting ','"),
         ("r.ndjson", '{"id": 0}\n{"id": "a', "line 2: the JSON does not end"),
         ("r.json", '{}{}{"a": b}', "line 1: the JSON is not valid: Expecting value at line 1, column 11"),
+        ("r.json", "{}\n/* open\n{}", "line 2: the JSON is not valid"),
         ("r.json", "2026-01-31\n", "line 1: the JSON is not valid"),
         ("r.json", "[" * 100_000, "line 1: the JSON is nested too deeply"),
         ("r.txt", '{\n  _id: ObjectId("7")\n}\n', "line 1: the JSON is not valid"),
