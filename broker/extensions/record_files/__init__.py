@@ -2,7 +2,7 @@
 
 Each stage takes a block of lines or records, as one list for each field. So a record costs no object of its own.
 
-    file ─► readers ─► Lines ─► parsing ─► NewRecords ─► exports ─► operations/imports
+    file ─► readers ─► Lines ─► parsing ─► NewRecords ─► operations/imports
               ├─ lines             ├─ value_lines       a value, or a key and a value
               ├─ json_documents    └─ json_import       a whole record
               └─ csv_rows

@@ -2,9 +2,7 @@
 
 A document keeps its bytes, and so its digits. Only its line breaks and their indentation are removed. Its number is
 that of its first line. If documents share a line, the later ones take the next numbers, so that `--skip-lines` can
-continue after any of them.
-
-The text is parsed as Latin-1, which keeps all bytes, whatever their encoding.
+continue after any of them. The text is parsed as Latin-1, which keeps all bytes, whatever their encoding.
 """
 
 from __future__ import annotations
@@ -13,191 +11,139 @@ import json
 import re
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from enum import Enum, auto
-from itertools import chain
+from itertools import accumulate, chain, islice
 
 import msgspec
 
 from millstream.broker.extensions.record_files.json_usual import usual_timestamps
-from millstream.broker.extensions.record_files.lines import (
-    BLOCK_LINES_MAX,
-    USUAL_LINE_BYTES_MAX,
-    Chunks,
-    LineLimit,
-    Lines,
-    WrongFormat,
-    split_lines,
-)
+from millstream.broker.extensions.record_files.lines import BLOCK_LINES_MAX, Content, Layout, Lines, WrongFormat
 from millstream.broker.text.exact_json import NOT_DECODED
 
-ONE_LINE_EACH = (
-    "each record needs a line of its own, as `jq -c` writes it; for the records of a list, use `jq -c '.[]'`"
-)
-# A list is parsed as a whole before its first item is a record, so it must fit into memory.
-DOCUMENT_BYTES_MAX = 32 * 1024 * 1024
-# Concatenated files can have a byte order mark before any document. Old Windows tools end a file with Ctrl-Z.
+# A line or a list is parsed as a whole before its first record, so it must fit into memory.
+DOCUMENT_BYTES_MAX = 128 * 1024 * 1024
+# A larger document is not parsed again after each block, only when it may be complete or has doubled.
+RETRY_BYTES_MAX = 1024 * 1024
+# Between documents: commas, the Ctrl-Z and byte order marks of concatenated files, and comments of database viewers.
 _MARK = "\xef\xbb\xbf"
-_GAP = re.compile(rf"(?:[ \t\r,\x1a]+|{_MARK})*")
-_GAPS = re.compile(r"[ \t\r\n,\x1a]*")
-# Database viewers and shells write comments around the documents that they export.
-_COMMENT = re.compile(r"(?://|#|--)[^\r\n]*|/\*(?s:.*?)(?:\*/|\Z)")
-_SPACES = re.compile(r"[ \t\r]*")
+_TOKEN = re.compile(rf"(?>(?:[ \t\r,\x1a]|{_MARK}|(?://|#|--).*|/\*(?s:.*?)\*/)*)(?s:(.))")
+_ITEM = re.compile(r"[^ \t\r\n,]")
 _INDENTATION = re.compile(r"[\r\n][ \t\r\n]*")
 # Only positions matter, so objects and numbers are not built. Unlike msgspec, this accepts the NaN that Python writes.
 _parse = json.JSONDecoder(parse_int=len, parse_float=len, object_pairs_hook=len).raw_decode
-
-
-class _Object(msgspec.Struct, gc=False):
-    pass
-
-
-_check_any, _check_object = msgspec.json.Decoder(msgspec.Raw).decode, msgspec.json.Decoder(_Object).decode
-
-
-class ShortLists(Enum):
-    """When a list on one line stands for its items. A list on several lines always does."""
-
-    NEVER = auto()
-    IF_ALONE = auto()
-    ALWAYS = auto()
+_check_any = msgspec.json.Decoder(msgspec.Raw).decode
+_check_object = msgspec.json.Decoder(msgspec.defstruct("Object", [], gc=False)).decode
 
 
 class JsonDocuments:
-    """Reads one input. A list is one value unless it has more levels than `list_depth`, which a schema gives.
+    """Reads one input. A list stands for its items if it has more levels than the schema's, and several lines.
 
-    With `keeps_blank`, an empty line between documents is an empty record."""
+    A list on one line does so only for whole records, or if it is all that a `.json` file without a schema has."""
 
-    def __init__(self, short_lists: ShortLists, list_depth: int, *, keeps_blank: bool) -> None:
-        self._short_lists = short_lists
-        self._deeper_list = re.compile(r"\[\s*" * (list_depth + 1))
-        self._keeps_blank = keeps_blank
-        # What is read but not parsed, and where that begins in the input.
-        self._rest = bytearray()
-        self._line, self._column = 1, 0
+    def __init__(self, layout: Layout, suffix: str) -> None:
+        self._has_records = layout.content is Content.WHOLE_RECORDS
+        self._may_be_one_list = suffix == ".json" and layout.list_depth is None
+        self._keeps_blank = layout.keeps_blank and not self._has_records
+        self._deeper_list = re.compile(r"\[\s*" * (1 if self._has_records else (layout.list_depth or 0) + 1))
+        # Whole lines, which are parsed up to `_position`. That is in the line `_line` of the input.
+        self._text, self._position, self._line = "", 0, 1
         self._last_number = 0
+        self._mistake: WrongFormat | None = None
 
-    def read(self, chunks: Chunks, limit: Callable[[], LineLimit]) -> Iterator[Lines]:
-        """Yields documents as soon as they are complete. Raises InvalidLine after those before a mistake."""
+    def read(self, blocks: Iterator[Lines]) -> Iterator[Lines]:
+        """Yields documents as soon as their lines are complete. Raises WrongFormat after those before a mistake."""
         tried_bytes = 0
-        for data, read_bytes in chain(chunks, [(b"", -1)]):
-            is_last = read_bytes < 0
-            self._rest += b"\n" if is_last and self._rest and not self._rest.endswith(b"\n") else data
-            # Each try begins at the start of the document, so a large one is not tried after each chunk.
-            may_end = is_last or data.rstrip().endswith((b"]", b"}"))
-            if may_end or not USUAL_LINE_BYTES_MAX < len(self._rest) < min(2 * tried_bytes, DOCUMENT_BYTES_MAX):
-                if usual := self._usual_lines(max(0, read_bytes)):
-                    yield usual
-                elif self._rest:
-                    yield from self._blocks(max(0, read_bytes), is_last=is_last)
-                tried_bytes = len(self._rest)
-            if len(self._rest) > DOCUMENT_BYTES_MAX and len(self._rest) > limit().bytes_max:
-                raise WrongFormat(self._line, f"above {DOCUMENT_BYTES_MAX >> 20} MiB, {ONE_LINE_EACH}")
+        for block in chain(blocks, [Lines((), (), 0)]):
+            if not self._text and (usual := self._usual(block)):
+                yield usual
+                self._line, self._last_number = block.last_number + 1, usual.last_number
+                continue
+            self._text += b"\n".join([*block.texts, b""]).decode("latin-1")
+            if len(self._text) > DOCUMENT_BYTES_MAX:
+                reason = f"above {DOCUMENT_BYTES_MAX >> 20} MiB, each record needs a line, as `jq -c '.[]'` writes it"
+                raise WrongFormat(self._line, reason)
+            may_end = not block.texts or block.texts[-1].endswith((b"]", b"}"))
+            if may_end or not RETRY_BYTES_MAX < len(self._text) < 2 * tried_bytes:
+                yield from self._blocks(self._documents(is_last=not block.texts), block.read_bytes)
+                start = self._text.rfind("\n", 0, self._position) + 1
+                self._text, self._position = self._text[start:], self._position - start
+                tried_bytes = len(self._text)
 
-    def _usual_lines(self, read_bytes: int) -> Lines | None:
-        """Fast path of `_blocks`. None unless each complete line is one document."""
-        text = bytes(self._rest)
-        if self._column or (b"\r" in text and b"\r" in (text := text.replace(b"\r\n", b"\n"))[:-1]):
+    def _usual(self, block: Lines) -> Lines | None:
+        """Fast path of `_documents`. None unless each line is one document that is no list of records."""
+        oldest = usual_timestamps(block.texts) if self._has_records else None
+        may_split = self._has_records or (self._may_be_one_list and not self._last_number)
+        if oldest is None and not are_documents(block.texts, _check_object if may_split else _check_any):
             return None
-        lines = split_lines(text)
-        rest = lines.pop()
-        oldest = usual_timestamps(lines) if self._short_lists is ShortLists.ALWAYS else None
-        check = _check_object if self._splits_short_list() else _check_any
-        if not lines or (oldest is None and not are_documents(lines, check)):
-            return None
-        block = Lines.after(max(self._line - 1, self._last_number), lines, read_bytes)._replace(oldest=oldest)
-        self._rest, self._line, self._last_number = bytearray(rest), self._line + len(lines), block.last_number
-        return block
-
-    def _splits_short_list(self) -> bool:
-        """Whether a list on one line may stand for its items, if it comes next."""
-        return self._short_lists is ShortLists.ALWAYS or (
-            self._short_lists is ShortLists.IF_ALONE and not self._last_number
+        return Lines.after(max(self._line - 1, self._last_number), block.texts, block.read_bytes)._replace(
+            oldest=oldest
         )
 
-    def _blocks(self, read_bytes: int, *, is_last: bool) -> Iterator[Lines]:
-        numbers: list[int] = []
-        texts: list[bytes] = []
-        try:
-            for line, text in self._documents(self._rest.decode("latin-1"), is_last=is_last):
-                self._last_number = max(line, self._last_number + 1)
-                numbers.append(self._last_number)
-                texts.append(text.encode("latin-1"))
-                if len(texts) == BLOCK_LINES_MAX:
-                    yield Lines(numbers, texts, self._last_number)
-                    numbers, texts = [], []
-        except WrongFormat:
-            yield Lines(numbers, texts, self._last_number)
-            raise
-        yield Lines(numbers, texts, self._last_number, read_bytes)
+    def _blocks(self, documents: Iterator[tuple[int, str]], read_bytes: int) -> Iterator[Lines]:
+        while some := list(islice(documents, BLOCK_LINES_MAX)):
+            numbers = list(accumulate([line for line, _ in some], _next_number, initial=self._last_number))[1:]
+            self._last_number = numbers[-1]
+            yield Lines(numbers, [text.encode("latin-1") for _, text in some], numbers[-1])
+        yield Lines((), (), self._last_number, read_bytes)
+        if self._mistake:
+            raise self._mistake
 
-    def _documents(self, text: str, *, is_last: bool) -> Iterator[tuple[int, str]]:
-        """Yields each record with its line, up to the first one that further input could still change."""
-        position = 0
-        while (start := _end_of(_GAP, text, position)) < len(text):
-            if text[start] == "\n":
-                if self._keeps_blank and not self._column and text[position:start] in ("", "\r"):
-                    yield self._line, ""
-                position, self._line, self._column = start + 1, self._line + 1, 0
-                continue
-            if (after := _end_of(_COMMENT, text, start)) == len(text) and not is_last:
-                break
-            if start < after < len(text):
-                (self._line, self._column), position = self._place(text, position, after), after
-                continue
-            end = self._end_of_document(text, position, start, is_last=is_last)
-            if end is None or (following := _end_of(_SPACES, text, end)) == len(text):
-                break
-            document = text[start:end]
-            is_short, is_list = "\n" not in document and "\r" not in document, bool(self._deeper_list.match(document))
-            if is_list and is_short and self._short_lists is not ShortLists.ALWAYS:
-                is_list = self._splits_short_list() and _end_of(_GAPS, text, end) == len(text)
-                if is_list and not is_last:  # another document may follow
-                    break
-            if is_list:
-                yield from _items(document, self._line)
-            elif is_short and not self._column and text[following] == "\n":
-                line = text[position:following].removeprefix(_MARK).removesuffix("\r")
-                yield self._line, line if line.strip(" \t") == document else document
+    def _documents(self, *, is_last: bool) -> Iterator[tuple[int, str]]:
+        """Yields each record with its line, up to a mistake, or to a document that further lines could change."""
+        text, is_first = self._text, not self._last_number
+        while token := _TOKEN.match(text, position := self._position):
+            start, line = token.start(1), self._line + text.count("\n", position, token.start(1))
+            begins_line, end = text[position - 1] == "\n", token.end()
+            if token[1] == "\n":
+                if self._keeps_blank and begins_line and start == position:
+                    yield line, ""
+            elif end := self._end_of_document(start, line, is_last=is_last):
+                document = text[start:end]
+                is_list = bool(self._deeper_list.match(document))
+                if is_list and "\n" not in document and not self._has_records:
+                    is_list = self._may_be_one_list and is_first and not text[end:].strip(" \t\r\n\x1a")
+                    if is_list and not is_last:
+                        return
+                is_first = False
+                whole = text[position : text.index("\n", end)].removeprefix(_MARK) if begins_line else ""
+                if is_list:
+                    yield from _items(document, line)
+                elif whole.strip(" \t\r") == document and "\n" not in document:
+                    yield line, whole  # as in the fast path
+                else:
+                    yield line, _INDENTATION.sub("", document)
             else:
-                yield self._line, _INDENTATION.sub("", document)
-            self._line, self._column = self._place(text, position, end)
-            position = end
-        del self._rest[:position]
+                return
+            self._position, self._line = end, line + text.count("\n", start, end)
 
-    def _end_of_document(self, text: str, position: int, start: int, *, is_last: bool) -> int | None:
-        """None if the text ends too early to tell. No token of JSON has a line break, so a whole line always tells."""
+    def _end_of_document(self, start: int, line: int, *, is_last: bool) -> int:
+        """0 if the document is unfinished or wrong."""
+        text = self._text
         try:
             end = _parse(text, start)[1]
-            if text[start] not in "[{" and text[end : end + 1] not in " \t\r\n":  # as in 2026-01-31
+            if text[start] not in "[{" and not text[end].isspace():  # as in 2026-01-31
                 raise json.JSONDecodeError("Extra data", text, end)
         except RecursionError:
-            raise WrongFormat(self._line, "the JSON is nested too deeply") from None
+            self._mistake = WrongFormat(line, "the JSON is nested too deeply")
         except json.JSONDecodeError as error:
-            if not is_last and text.find("\n", error.pos) < 0:
-                return None
-            if text[error.pos : error.pos + 1] in "\r\n" and not text.count("\n", start, error.pos):
-                raise WrongFormat(self._line, "the JSON does not end") from None
-            line, column = self._place(text, position, error.pos)
-            mistake = f"is not valid: {error.msg.removesuffix(' at')} at line {line}, column {column + 1}"
-            raise WrongFormat(self._line, f"the JSON {mistake if error.pos < len(text) else 'does not end'}") from None
-        return end
-
-    def _place(self, text: str, position: int, end: int) -> tuple[int, int]:
-        """The line and the column of `end`. `position` is where the unparsed text begins."""
-        if count := text.count("\n", position, end):
-            return self._line + count, end - text.rfind("\n", position, end) - 1
-        return self._line, self._column + end - position
+            place = f"line {line + text.count(chr(10), start, error.pos)}, column {error.colno}"
+            if is_last or (error.pos < len(text) and not text.startswith("/*", start)):
+                reason = f"is not valid: {error.msg.removesuffix(' at')} at {place}"
+                is_cut = text[error.pos : error.pos + 1] in ("", "\n")
+                self._mistake = WrongFormat(line, f"the JSON {'does not end' if is_cut else reason}")
+        else:
+            return end
+        return 0
 
 
-def _end_of(pattern: re.Pattern[str], text: str, position: int) -> int:
-    found = pattern.match(text, position)
-    return found.end() if found else position
+def _next_number(last: int, line: int) -> int:
+    return max(line, last + 1)
 
 
 def _items(valid_list: str, line: int) -> Iterator[tuple[int, str]]:
-    counted, end = 0, 1
-    while (start := _end_of(_GAPS, valid_list, end)) < len(valid_list) - 1:
-        line, counted, end = line + valid_list.count("\n", counted, start), start, _parse(valid_list, start)[1]
+    start, end = 0, 1
+    while item := _ITEM.search(valid_list, end, len(valid_list) - 1):
+        line += valid_list.count("\n", start, start := item.start())
+        end = _parse(valid_list, start)[1]
         yield line, _INDENTATION.sub("", valid_list[start:end])
 
 
@@ -214,7 +160,5 @@ def json_end(line: bytes) -> int:
     """The length of the JSON at the start of a line. 0 if there is none, and -1 if it is only unfinished."""
     try:
         return _parse(line.decode("latin-1"))[1]
-    except json.JSONDecodeError as error:
-        return -1 if error.pos == len(line) else 0
-    except RecursionError:
-        return 0
+    except (json.JSONDecodeError, RecursionError) as error:
+        return -1 if getattr(error, "pos", None) == len(line) else 0

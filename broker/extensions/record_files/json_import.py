@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
-from millstream.broker.extensions.record_files.json_documents import ONE_LINE_EACH
 from millstream.broker.extensions.record_files.json_export import original_of, plain_field
 from millstream.broker.extensions.record_files.json_usual import exported_records, usual_records, usual_timestamps
 from millstream.broker.extensions.record_files.lines import Lines
@@ -85,8 +84,6 @@ class JsonParser:
             return None
         try:
             fields = parse_json(line.decode("utf-8", "surrogateescape"), read_number)
-            if isinstance(fields, list):
-                raise InvalidRecord(ONE_LINE_EACH)
             if isinstance(fields, dict) and _is_of_kcat(fields):
                 fields = _from_kcat(fields)
             elif isinstance(fields, dict) and _is_of_kafka_ui(fields):
@@ -100,8 +97,7 @@ class JsonParser:
             value, headers = _side(fields, self._values, headers)
             return NewRecord(number, key, value, headers, _integer(fields, "partition"), _time(fields))
         except json.JSONDecodeError as error:
-            is_first_of_several = line.strip() in (b"[", b"{")
-            raise InvalidRecord(ONE_LINE_EACH if is_first_of_several else json_problem(error)) from None
+            raise InvalidRecord(json_problem(error)) from None
         except ValueError as error:
             # The message does not quote the line, which may be long or secret.
             raise InvalidRecord(f"it is not a record as `millstream consume --json` prints it: {error}") from None
@@ -265,17 +261,7 @@ def _decode_base64(text: Any, name: str) -> bytes:
 def has_old_record(lines: Lines, retention: RetentionCheck) -> bool:
     """Whether a JSON line may be older than the retention. It encodes no record."""
     usual = usual_timestamps(lines.texts) if lines.oldest is None else lines.oldest
-    return any(map(retention.is_old, map(_timestamp_of, lines.texts) if usual is None else usual))
-
-
-def _timestamp_of(line: bytes) -> int:
-    """-1 if the line has no timestamp, or is invalid."""
-    try:
-        fields = parse_json(line.removeprefix(codecs.BOM_UTF8).decode("utf-8", "surrogateescape"))
-        time_ms = _time(_from_kcat(fields) if _is_of_kcat(fields) else fields) if isinstance(fields, dict) else None
-    except (ValueError, InvalidRecord):
-        return -1
-    return -1 if time_ms is None else time_ms
+    return usual is None or any(map(retention.is_old, usual))
 
 
 def _time(fields: dict[str, Any]) -> int | None:

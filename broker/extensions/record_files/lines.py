@@ -5,11 +5,13 @@ from __future__ import annotations
 import codecs
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from enum import Enum, auto
 from io import BytesIO
 from itertools import compress, repeat
 from typing import NamedTuple
 
 from millstream.broker.client.errors import ClientError
+from millstream.broker.text.printing import count_text
 
 # The most short records in one block. However short a record is, it needs about 150 bytes there.
 BLOCK_LINES_MAX = 8192
@@ -48,6 +50,29 @@ class Lines(NamedTuple):
     def where(self, are_kept: Sequence[object]) -> Lines:
         numbers, texts = list(compress(self.numbers, are_kept)), list(compress(self.texts, are_kept))
         return Lines(numbers, texts, self.last_number, self.read_bytes)
+
+
+class Content(Enum):
+    """What the options say about the input."""
+
+    VALUES = auto()
+    KEYS_AND_VALUES = auto()  # so it is not JSON
+    WHOLE_RECORDS = auto()  # so it is JSON
+    LINES = auto()  # as kcat and Kafka's tools read them
+
+
+class Layout(NamedTuple):
+    """What chooses the reader. `escape` tells the user how to get plain lines instead.
+
+    `keeps_blank` is for callers that give blank lines a meaning. `list_depth` is None if the values have no schema,
+    and else the levels of lists that begin each of them. A trial skips plain lines, which cannot be wrong."""
+
+    escape: str
+    warn: Callable[[str], None]
+    content: Content = Content.VALUES
+    keeps_blank: bool = False
+    list_depth: int | None = None
+    is_trial: bool = False
 
 
 class InvalidLine(ClientError):
@@ -106,33 +131,27 @@ def plain_lines(chunks: Chunks, limit: Callable[[], LineLimit], line_end: bytes 
         yield Lines.after(count, [b"".join(parts).removesuffix(line_end)], 0)
 
 
-def without_blank_end(blocks: Iterator[Lines], skipped: Callable[[int, int], None]) -> Iterator[Lines]:
-    """`skipped` gets the first number and the count of the blank lines at the end, if there are any."""
+def without_blanks(blocks: Iterator[Lines], file: str, layout: Layout, *, is_json: bool) -> Iterator[Lines]:
+    """Skip the blank lines at the end. Between lines of JSON, also skip the others, and byte order marks."""
     held: list[Lines] = []
-    for lines in blocks:
-        end = len(lines.texts)
-        while end and not lines.texts[end - 1].strip(BLANK):
-            end -= 1
-        if end or (held and lines.last_number - held[0].numbers[0] > BLANK_END_LINES_MAX):
-            yield from held
-            held = []
-        if end < len(lines.texts):
-            held.append(Lines(lines.numbers[end:], lines.texts[end:], lines.last_number))
-            lines = Lines(lines.numbers[:end], lines.texts[:end], held[0].numbers[0] - 1, lines.read_bytes)
-        yield lines
-    if held:
-        skipped(held[0].numbers[0], sum(len(each.texts) for each in held))
-
-
-def without_blanks(blocks: Iterator[Lines], skipped: Callable[[int, int], None]) -> Iterator[Lines]:
-    """Like `without_blank_end`, for all blank lines. It also removes the byte order marks of concatenated files."""
     first = count = 0
     for lines in blocks:
-        if lines.texts and not (min(lines.texts) >= b"!" and max(lines.texts) < codecs.BOM_UTF8):
-            texts = [each.removeprefix(codecs.BOM_UTF8) for each in lines.texts]
-            blank = [number for number, text in zip(lines.numbers, texts, strict=True) if not text.strip(BLANK)]
+        texts, end = lines.texts, len(lines.texts)
+        if is_json and texts and not (min(texts) >= b"!" and max(texts) < codecs.BOM_UTF8):
+            texts = [each.removeprefix(codecs.BOM_UTF8) for each in texts]
+            blank = lines.where([not each.strip(BLANK) for each in texts]).numbers
             first, count = first or min(blank, default=0), count + len(blank)
-            lines = lines._replace(texts=texts).where([each.strip(BLANK) for each in texts])
+            yield lines._replace(texts=texts).where([each.strip(BLANK) for each in texts])
+            continue
+        while end and not texts[end - 1].strip(BLANK):
+            end -= 1
+        if held and (end or lines.last_number - held[0].numbers[0] > BLANK_END_LINES_MAX):
+            yield from held
+            held = []
+        if end < len(texts):
+            held.append(Lines(lines.numbers[end:], texts[end:], lines.last_number))
+            lines = Lines(lines.numbers[:end], texts[:end], held[0].numbers[0] - 1, lines.read_bytes)
         yield lines
-    if count:
-        skipped(first, count)
+    if count := count + sum(len(each.texts) for each in held):
+        finding = f"{file}, line {first or held[0].numbers[0]}: skipped {count_text(count, 'blank line')}"
+        layout.warn(f"{finding}. If each line is meant as a record, {layout.escape}")

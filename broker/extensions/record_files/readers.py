@@ -1,10 +1,6 @@
 """Opens a file of records, and chooses its reader once: by the options, else by the suffix, else by the first line.
 
-| input | reader |
-|---|---|
-| the format `json`; `.json`, `.jsonl` or `.ndjson`; a first line that opens indented JSON | json_documents.py |
-| `.csv` or `.tsv` | csv_rows.py |
-| everything else, and any input without a `Layout` | lines.py |
+The readers are in json_documents.py, csv_rows.py and lines.py. Input without a `Layout` is plain lines.
 
 No choice depends on the parts in which the input arrives. Values are bytes, so their encoding does not matter. Only
 input that begins with a byte order mark is changed: the mark is removed, and UTF-16 becomes UTF-8.
@@ -18,28 +14,27 @@ import re
 import select
 import sys
 from collections.abc import Callable, Iterator
-from enum import Enum, auto
 from functools import cache
 from itertools import chain
-from typing import NamedTuple
 
 from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.extensions.record_files.csv_rows import CsvRows
-from millstream.broker.extensions.record_files.json_documents import JsonDocuments, ShortLists, json_end
+from millstream.broker.extensions.record_files.json_documents import DOCUMENT_BYTES_MAX, JsonDocuments, json_end
 from millstream.broker.extensions.record_files.lines import (
     BLANK,
     BLOCK_LINES_MAX,
     USUAL_LINE_BYTES_MAX,
     Chunks,
+    Content,
+    Layout,
     LineLimit,
     Lines,
     WrongFormat,
     plain_lines,
-    without_blank_end,
     without_blanks,
 )
 from millstream.broker.platform.real_time import monotonic_s
-from millstream.broker.text.printing import count_text, marked_encoding
+from millstream.broker.text.printing import marked_encoding
 
 CHUNK_BYTES = 256 * 1024
 # How long a pipe gets to fill a chunk. This is the default linger.ms of Kafka's producers.
@@ -56,30 +51,6 @@ _NO_TEXT = {
     rb"\x00?([\t\n\r -~]\x00){4}": "UTF-16 without a byte order mark: save it as UTF-8",
 }
 _NO_TEXT_BYTES = 10
-# The first line, and the first character of the next one that is not blank.
-_FIRST_LINE = re.compile(rb"[ \t]*([^\r\n]*)\s*(.?)")
-
-
-class Content(Enum):
-    """What the options say about the input."""
-
-    VALUES = auto()
-    KEYS_AND_VALUES = auto()  # so it is not JSON
-    WHOLE_RECORDS = auto()  # so it is JSON
-    LINES = auto()  # as kcat and Kafka's tools read them
-
-
-class Layout(NamedTuple):
-    """What chooses the reader. `escape` tells the user how to get plain lines instead.
-
-    `keeps_blank` is for callers that give blank lines a meaning. `list_depth` is None if the values have no schema,
-    and else the levels of lists that begin each of them."""
-
-    escape: str
-    warn: Callable[[str], None]
-    content: Content = Content.VALUES
-    keeps_blank: bool = False
-    list_depth: int | None = None
 
 
 def read_lines(
@@ -100,99 +71,67 @@ def lines_of(content: bytes, file: str, layout: Layout | None) -> Iterator[Lines
     return _read(_parts_of(content), file, layout, LineLimit)
 
 
-def trial_lines(file: str | None, layout: Layout, limit: Callable[[], LineLimit]) -> Iterator[Lines]:
-    """`read_lines` without warnings. It yields nothing if only the first bytes could have refused the file."""
-    return _read(_parts(file, lambda: None), file, layout._replace(warn=lambda _: None), cache(limit), is_trial=True)
-
-
 def _read(
-    parts: Iterator[bytes],
-    file: str | None,
-    layout: Layout | None,
-    limit: Callable[[], LineLimit],
-    *,
-    is_trial: bool = False,
+    parts: Iterator[bytes], file: str | None, layout: Layout | None, limit: Callable[[], LineLimit]
 ) -> Iterator[Lines]:
     head, chunks = _peek(((each, len(each)) for each in parts), _shows_encoding)
-    encoding = marked_encoding(head)
-    chunks = _as_utf8(chunks, encoding, "strict" if layout else "replace")
-    if layout is None:
-        yield from plain_lines(chunks, limit)
-        return
+    if (encoding := marked_encoding(head)) != "utf-8":
+        chunks = _as_utf8(chunks, encoding, "strict" if layout else "replace")
+        layout = layout and layout._replace(is_trial=False)
+    elif head.startswith(codecs.BOM_UTF8):
+        chunks = ((data[len(codecs.BOM_UTF8) :] if not at else data, size) for at, (data, size) in enumerate(chunks))
     try:
-        for beginning, kind in _NO_TEXT.items():
-            if re.match(beginning, head):
-                raise WrongFormat(1, f"the input is {kind}")
-        blocks, is_plain = _chosen(chunks, file, layout, limit)
-        if not (is_trial and is_plain and encoding == "utf-8"):
-            yield from blocks
+        yield from _chosen(head, chunks, file, layout, limit) if layout else plain_lines(chunks, limit)
     except WrongFormat as error:
+        assert layout is not None
         raise WrongFormat(error.number, f"{error}. If each line is meant as a record, {layout.escape}") from None
 
 
 def _chosen(
-    chunks: Chunks, file: str | None, layout: Layout, limit: Callable[[], LineLimit]
-) -> tuple[Iterator[Lines], bool]:
-    """The blocks of the right reader, and whether that is the one of plain lines."""
-    suffix, content = os.path.splitext(file or "")[1].lower(), layout.content
-    if content is Content.LINES:
-        return plain_lines(chunks, limit), True
-    if content is Content.WHOLE_RECORDS or (content is Content.VALUES and suffix in (".json", ".jsonl", ".ndjson")):
-        return _documents(chunks, suffix, layout, limit), False
-    is_table, skipped = suffix in (".csv", ".tsv"), b"" if layout.keeps_blank else BLANK
-    may_be_json = content is Content.VALUES and not is_table
-    head, chunks = _peek(chunks, lambda head: not may_be_json or _first_line(head.lstrip(skipped)) is not None)
-    first = _first_line(head.lstrip(skipped) + b"\n") if may_be_json else None
-    if first is _FirstLine.OPENS_JSON:
-        return _documents(chunks, suffix, layout, limit), False
-    if file is not None:
-        head, chunks = _peek(chunks, lambda head: b"\n" in head)
-        if b"\n" not in head and b"\r" in head.rstrip(b"\r"):
-            raise WrongFormat(1, "all lines end with a carriage return: convert the file with tr '\\r' '\\n'")
-    blocks = CsvRows(is_tsv=suffix == ".tsv").read(chunks, limit) if is_table else plain_lines(chunks, limit)
+    head: bytes, chunks: Chunks, file: str | None, layout: Layout, limit: Callable[[], LineLimit]
+) -> Iterator[Lines]:
+    for beginning, kind in _NO_TEXT.items():
+        if re.match(beginning, head):
+            raise WrongFormat(1, f"the input is {kind}")
+    if layout.content is Content.LINES:
+        return plain_lines(chunks, limit)
+    suffix, first = os.path.splitext(file or "")[1].lower(), b""
+    is_table, is_json = suffix in (".csv", ".tsv"), layout.content is Content.WHOLE_RECORDS
+    if layout.content is Content.VALUES and not is_table and not (is_json := suffix in (".json", ".jsonl", ".ndjson")):
+        skipped = b"" if layout.keeps_blank else BLANK
+        head, chunks = _peek(chunks, lambda head: _opens_json(head.lstrip(skipped)) is not None)
+        is_json, first = bool(_opens_json(head.lstrip(skipped))), head.lstrip(skipped).partition(b"\n")[0].strip()
+    if is_json:
+        return JsonDocuments(layout, suffix).read(plain_lines(chunks, lambda: LineLimit(DOCUMENT_BYTES_MAX)))
+    head, chunks = _peek(chunks, lambda head: file is None or b"\n" in head)
+    if file is not None and b"\n" not in head and b"\r" in head.rstrip(b"\r"):
+        raise WrongFormat(1, "all lines end with a carriage return: convert the file with tr '\\r' '\\n'")
+    if layout.is_trial and not is_table:
+        return iter(())
+    blocks = CsvRows(suffix).read(plain_lines(chunks, limit, b"")) if is_table else plain_lines(chunks, limit)
     if file is None or layout.keeps_blank:
-        return blocks, not is_table
-
-    def warn(number: int, count: int) -> None:
-        finding = f"{file}, line {number}: skipped {count_text(count, 'blank line')}"
-        layout.warn(f"{finding}. If each line is meant as a record, {layout.escape}")
-
-    return (without_blanks if first is _FirstLine.JSON else without_blank_end)(blocks, warn), not is_table
+        return blocks
+    return without_blanks(
+        blocks, file, layout, is_json=first.startswith((b"[", b"{")) and json_end(first) == len(first)
+    )
 
 
-def _documents(chunks: Chunks, suffix: str, layout: Layout, limit: Callable[[], LineLimit]) -> Iterator[Lines]:
-    if layout.content is Content.WHOLE_RECORDS:
-        return JsonDocuments(ShortLists.ALWAYS, 0, keeps_blank=False).read(chunks, limit)
-    lists = ShortLists.IF_ALONE if suffix == ".json" and layout.list_depth is None else ShortLists.NEVER
-    return JsonDocuments(lists, layout.list_depth or 0, keeps_blank=layout.keeps_blank).read(chunks, limit)
-
-
-class _FirstLine(Enum):
-    TEXT = auto()
-    JSON = auto()
-    OPENS_JSON = auto()
-
-
-def _first_line(head: bytes) -> _FirstLine | None:
-    """None if more of the input is needed. Unfinished JSON that no other line continues is text."""
-    if not (found := _FIRST_LINE.match(head)) or found.end(1) == len(head):
+def _opens_json(head: bytes) -> bool | None:
+    """Whether the first line is unfinished JSON that the next one continues. None if more input is needed."""
+    line, newline, rest = (each.strip(b" \t\r") for each in head.partition(b"\n"))
+    if not line.startswith((b"[", b"{")) or json_end(line) >= 0:
+        return False if newline else None
+    if not rest.strip():
         return None
-    if not (line := found[1].rstrip()).startswith((b"[", b"{")):
-        return _FirstLine.TEXT
-    if (end := json_end(line)) >= 0:
-        return _FirstLine.JSON if end == len(line) else _FirstLine.TEXT
-    if not found[2]:
-        return None
-    return _FirstLine.OPENS_JSON if line.endswith((b"[", b"{", b",")) or found[2] in b",]}" else _FirstLine.TEXT
+    return line.endswith((b"[", b"{", b",")) or rest.lstrip().startswith((b",", b"]", b"}"))
 
 
 def _peek(chunks: Chunks, is_enough: Callable[[bytes], bool]) -> tuple[bytes, Chunks]:
-    """The beginning of the input, and all its chunks."""
-    head, taken = b"", []
+    """The beginning of the input, and all its chunks. The first of them includes that beginning."""
+    head, size = b"", 0
     while not is_enough(head) and len(head) < USUAL_LINE_BYTES_MAX and (chunk := next(chunks, None)):
-        head += chunk[0]
-        taken.append(chunk)
-    return head[:USUAL_LINE_BYTES_MAX], chain(taken, chunks)
+        head, size = head + chunk[0], size + chunk[1]
+    return head[:USUAL_LINE_BYTES_MAX], chain([(head, size)] if size else [], chunks)
 
 
 def _shows_encoding(head: bytes) -> bool:
@@ -200,16 +139,6 @@ def _shows_encoding(head: bytes) -> bool:
 
 
 def _as_utf8(chunks: Chunks, encoding: str, errors: str) -> Chunks:
-    """The chunks without their byte order mark."""
-    if encoding == "utf-8":
-        head = b""
-        for data, size in chunks:
-            if not codecs.BOM_UTF8.startswith(head := head + data):
-                yield head.removeprefix(codecs.BOM_UTF8), size
-                yield from chunks
-                return
-        yield head.removeprefix(codecs.BOM_UTF8), 0
-        return
     decoder, number = codecs.getincrementaldecoder(encoding)(errors), 1
     for data, size in chain(chunks, [(b"", 0)] if errors == "strict" else []):
         state = decoder.getstate()

@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.new_records import NewRecords
 from millstream.broker.client.producer import size_of
-from millstream.broker.extensions.record_files.exports import placing
-from millstream.broker.extensions.record_files.lines import InvalidLine, LineLimit, Lines, WrongFormat
+from millstream.broker.extensions.record_files.formats import placing
+from millstream.broker.extensions.record_files.lines import Content, InvalidLine, Layout, LineLimit, Lines, WrongFormat
 from millstream.broker.extensions.record_files.parsing import Encoders, Reporter, parsed, require_partitions
-from millstream.broker.extensions.record_files.readers import Content, Layout, read_lines
+from millstream.broker.extensions.record_files.readers import read_lines
 from millstream.broker.extensions.record_files.value_lines import ValueRules
 from millstream.broker.extensions.setup.description import AS_WRITTEN, Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.subjects import NO_ID

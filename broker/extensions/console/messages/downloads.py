@@ -36,7 +36,6 @@ from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.extensions.console.rendering.times import time_text
 from millstream.broker.extensions.record_files.csv_rows import CSV_COLUMNS
 from millstream.broker.extensions.record_files.json_export import json_lines
-from millstream.broker.extensions.record_files.spreadsheets import harmless
 from millstream.broker.extensions.record_files.templates import Block, Decoded
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
@@ -44,6 +43,7 @@ from millstream.broker.schemas.values.decoding import Schemas, decode
 from millstream.broker.schemas.values.framing import Side, framed, schema_names
 from millstream.broker.security import READ_TOPIC
 from millstream.broker.text.printing import plain_text
+from millstream.broker.text.spreadsheets import harmless
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import Header, RecordColumns

@@ -12,9 +12,9 @@ from collections.abc import Mapping, Sequence
 
 import typer
 
-from millstream.broker.extensions.record_files.spreadsheets import harmless, original
 from millstream.broker.text.files import TextFileError, read_text_file
 from millstream.broker.text.printing import plain_text
+from millstream.broker.text.spreadsheets import harmless, original
 from millstream.protocol import TopicPartition
 from millstream.protocol.primitives import STRING_SIZE_MAX
 

@@ -11,11 +11,11 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import find_group, list_groups
 from millstream.broker.client.offsets import committed_offsets, end_offsets
-from millstream.broker.extensions.record_files.spreadsheets import harmless
 from millstream.broker.operations.groups import NoOffsets, Reset, plan_reset, reset_obstacle
 from millstream.broker.operations.redrive_progress import has_redrive_progress
 from millstream.broker.operations.rewinding import rewind_positions
 from millstream.broker.text.printing import plain_text
+from millstream.broker.text.spreadsheets import harmless
 from millstream.broker.text.topic_names import is_internal, name_partitions, name_some
 from millstream.broker.tools.cli.groups.offset_files import GroupOffsets, line_of, offsets_of, read_group_offsets
 from millstream.broker.tools.cli.groups.reset_targets import Destination, target_options

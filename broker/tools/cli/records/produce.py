@@ -16,11 +16,9 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.extensions.record_files.exports import placing
-from millstream.broker.extensions.record_files.formats import InputFormat
-from millstream.broker.extensions.record_files.lines import LineLimit
+from millstream.broker.extensions.record_files.formats import InputFormat, placing
+from millstream.broker.extensions.record_files.lines import Content, Layout, LineLimit
 from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS, Encoders, Parser, Reporter, each_line, parsed
-from millstream.broker.extensions.record_files.readers import Content, Layout
 from millstream.broker.extensions.record_files.value_lines import ValueRules
 from millstream.broker.operations.imports import Import, Wish
 from millstream.broker.operations.old_records import RetentionCheck

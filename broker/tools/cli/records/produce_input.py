@@ -14,9 +14,9 @@ import typer
 
 from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
-from millstream.broker.extensions.record_files.lines import LINE_BYTES_MAX, InvalidLine, LineLimit, Lines
+from millstream.broker.extensions.record_files.lines import LINE_BYTES_MAX, InvalidLine, Layout, LineLimit, Lines
 from millstream.broker.extensions.record_files.parsing import Parser, parsed
-from millstream.broker.extensions.record_files.readers import Layout, read_lines, trial_lines
+from millstream.broker.extensions.record_files.readers import read_lines
 from millstream.broker.operations.old_records import RetentionCheck, TooOld
 from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.protocol.records import Header
@@ -67,9 +67,8 @@ class Source:
                 yield from (lines for lines, _ in blocks)
 
     def _trial_lines(self, retention: RetentionCheck | None) -> Iterator[Lines]:
-        if self.layout is not None:
-            return trial_lines(self.file, self.layout, self.limit)
-        return iter(()) if retention is None else read_lines(self.file, None, self.limit)
+        layout = self.layout and self.layout._replace(warn=lambda sentence: None, is_trial=True)
+        return read_lines(self.file, layout, self.limit) if layout or retention else iter(())
 
     @contextmanager
     def _rewinding(self) -> Iterator[None]:

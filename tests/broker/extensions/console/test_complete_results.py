@@ -24,7 +24,7 @@ from millstream.protocol.partitioner import partition_of
         ({"lines": '\ufeff1,"a\nb"\n2,c', "file_name": "a.csv"}, [b'1,"a\nb"', b"2,c"]),
         ({"lines": '{"value": "a", "unit": "C"}', "format": "json", "as_written": "true"}, [b"a"]),
         ({"lines": '[1]\n{"value": "a"}\n'}, [b"[1]", b'{"value": "a"}']),
-        ({"lines": "[\r 1,\r 2\r]"}, [b"1", b"2"]),
+        ({"lines": "[\r 1,\r 2\r]", "file_name": "a.json"}, [b"1", b"2"]),
     ],
     ids=["list", "objects", "as written", "CSV", "unknown field", "ordinary", "only CR"],
 )

@@ -13,7 +13,7 @@ from support.processes.console_client import ConsoleClient
 from support.processes.ports import free_ports
 from support.thread_node import ThreadNode
 
-from millstream.broker.extensions.record_files.spreadsheets import harmless, original
+from millstream.broker.text.spreadsheets import harmless, original
 from millstream.broker.tools.cli.app import run
 
 TIMEOUT_S = 60.0

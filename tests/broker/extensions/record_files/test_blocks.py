@@ -7,9 +7,9 @@ import pytest
 from support.record_lines import block_of, line_parser
 
 from millstream.broker.extensions.record_files.formats import InputFormat
-from millstream.broker.extensions.record_files.lines import InvalidLine
+from millstream.broker.extensions.record_files.lines import InvalidLine, Layout
 from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS, Reporter, parsed
-from millstream.broker.extensions.record_files.readers import CHUNK_BYTES, Layout, lines_of, read_lines
+from millstream.broker.extensions.record_files.readers import CHUNK_BYTES, lines_of, read_lines
 from millstream.broker.extensions.record_files.value_lines import ValueRules
 
 ROW = b'1,"tea"\n'

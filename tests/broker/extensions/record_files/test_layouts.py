@@ -8,8 +8,8 @@ from itertools import pairwise
 
 import pytest
 
-from millstream.broker.extensions.record_files.lines import InvalidLine, LineLimit
-from millstream.broker.extensions.record_files.readers import Content, Layout, _read
+from millstream.broker.extensions.record_files.lines import Content, InvalidLine, Layout, LineLimit
+from millstream.broker.extensions.record_files.readers import _read
 
 SEEDS = range(40)
 SIGNS = [*"\"\\,;\t\n {}[]:'", "word", "Zoë", "茶", "😀", "7"]

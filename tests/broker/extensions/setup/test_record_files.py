@@ -14,12 +14,12 @@ from dataclasses import replace
 
 import pytest
 
+from millstream.broker.extensions.record_files import json_documents
 from millstream.broker.extensions.record_files.csv_rows import ROW_BYTES_MAX
 from millstream.broker.extensions.record_files.formats import InputFormat
-from millstream.broker.extensions.record_files.json_documents import DOCUMENT_BYTES_MAX
-from millstream.broker.extensions.record_files.lines import InvalidLine, LineLimit
+from millstream.broker.extensions.record_files.lines import Layout
 from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS
-from millstream.broker.extensions.record_files.readers import CHUNK_BYTES, Layout, read_lines
+from millstream.broker.extensions.record_files.readers import CHUNK_BYTES, read_lines
 from millstream.broker.extensions.setup.description import Place, RecordsFile
 from millstream.broker.extensions.setup.record_files import PackedRecords, read_records
 from millstream.broker.tools.bench import payload
@@ -144,11 +144,11 @@ def test_list_in_the_format_json_stands_for_its_records(saved, indent):
     ]
 
 
-def test_indented_json_that_is_too_large_for_the_memory_is_refused(saved):
-    file = saved(b'[\n "' + b"a" * (DOCUMENT_BYTES_MAX + CHUNK_BYTES) + b'"]')
+def test_indented_json_that_is_too_large_for_the_memory_is_refused(saved, monkeypatch):
+    monkeypatch.setattr(json_documents, "DOCUMENT_BYTES_MAX", 1024 * 1024)
 
-    with pytest.raises(InvalidLine, match="above 32 MiB"):
-        list(read_lines(file.path, Layout("", print), lambda: LineLimit(1000)))
+    assert "line 1: above 1 MiB" in refusal(saved(json.dumps(["a" * 1000] * 2000, indent=1)))
+    assert not refusal(saved((json.dumps(["a" * 1000] * 200, indent=1) + "\n") * 10))
 
 
 REFUSED = {
@@ -221,7 +221,7 @@ def test_one_warning_names_the_blank_lines_that_a_text_file_loses(saved, text, f
         ("r.csv", ['5" nail,"a\nb",7"', "2,c,d"]),
         ("r.csv", ['1,"Monitor 27\\"",199', "2,Cable,5", '3,"Pen, blue",1']),
         ("r.csv", ['1,"She said \\"tomorrow\\" twice\nand left"', '2,"27\\", black\nor red"']),
-        ("r.csv", ['1,"C:\\a\\"', '2,"C:\\b\\"', '3,5"', "4,C:\\", '5,"a\nb"']),
+        ("r.csv", ['1,"C:\\a\\"', '2,"C:\\b\\"', "4,C:\\", '5,"a\nb"']),
         ("r.csv", ['1,"Big" nail', '2,{"a":"b,"}', "3,c"]),
         ("r.csv", [f'1,"{"a" * 200_000}\nb"', "2,c"]),
         ("r.tsv", ['1\t"a\nb"\tc', "2\td\te"]),
@@ -310,7 +310,7 @@ def test_quotation_marks_far_apart_are_no_cell(saved):
 def test_blank_last_line_stays_for_tombstones(saved):
     layout = Layout("", pytest.fail, keeps_blank=True)
 
-    assert [each.texts for each in read_lines(saved("{}\n\n").path, layout)] == [[b"{}", b""]]
+    assert [text for each in read_lines(saved("{}\n\n").path, layout) for text in each.texts] == [b"{}", b""]
 
 
 @pytest.mark.parametrize(

@@ -58,8 +58,8 @@ def test_whole_number_may_have_a_point() -> None:
     [
         (b"hello", "it is not valid JSON: Expecting value at column 1"),
         (b'{"vlaue": "x"}', 'needs the field "value"'),
-        (b'[{"value": "x"}]', "each record needs a line of its own"),
-        (b"[", "as `jq -c` writes it"),
+        (b'[{"value": "x"}]', 'needs the field "value"'),
+        (b"[", "not valid JSON"),
         (b'{"value": "x", "value": "y"}', '"value" twice'),
         (b'{"value": "x", "timestamp": 1700000000}', "in seconds"),
         (b'{"value": "x", "timestamp": 99999999999999999999999}', "too large"),
