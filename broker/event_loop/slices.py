@@ -13,9 +13,10 @@ its result:
 
     response = await services.slices.run(describe(services, request.topics))
 
-One item is one step. A step is never interrupted, so it must take well under a millisecond. `yield from` combines the
-steps of nested generators. State may change at a `yield`, as at an `await`. The metadata image is immutable: read it
-once. Work that fits into one slice finishes before `run` returns control to the event loop.
+One item is one step, unless `in_steps` groups very short ones. A step is never interrupted, so it must take well under
+a millisecond. `yield from` combines the steps of nested generators. State may change at a `yield`, as at an `await`.
+The metadata image is immutable: read it once. Work that fits into one slice finishes before `run` returns control to
+the event loop.
 """
 
 from __future__ import annotations
