@@ -29,6 +29,7 @@ TESTS = {
         "tests/protocol/records/test_records_compression.py",
         "tests/protocol/records/test_codecs_like_java.py",
     ],
+    "zlib-ng": ["tests/protocol/records/test_codecs_like_java.py"],
     "msgspec": ["tests/broker/metadata/test_records.py", "tests/broker/metadata/test_formats.py"],
     "regex": ["tests/broker/text/test_patterns.py"],
     "sortedcontainers": ["tests/broker/share_coordinator"],

@@ -44,7 +44,6 @@ class Compression(IntEnum):
 _BY_ID = tuple(Compression)
 _LZ4 = Compression.LZ4  # for the hot path: an attribute of an enum is slow to read
 _STREAM_READERS = {
-    Compression.GZIP: cramjam.gzip.decompress_into,
     Compression.LZ4: cramjam.lz4.decompress_into,
     Compression.ZSTD: cramjam.zstd.decompress_into,
 }
@@ -64,6 +63,10 @@ _GROWTH = 8
 # Copying holds the interpreter lock, which the event loop may need. Larger results are therefore copied in pieces.
 _PIECE_BYTES = 1024 * 1024
 _OUTPUT_FULL = "failed to write whole buffer"  # cramjam's error if the output buffer is too small
+
+_GZIP_FORMAT = 16 + 15  # zlib's `wbits`: a gzip header, and the largest window
+# zlib copies the input that a call has left over, such as further members. So it gets the input in pieces.
+_GZIP_INPUT_BYTES = 128 * 1024
 
 _XERIAL_MAGIC = b"\x82SNAPPY\0"
 _XERIAL_HEADER = _XERIAL_MAGIC + b"\0\0\0\x01" * 2
@@ -143,6 +146,8 @@ def decompress_into(codec: Compression, data: Buffer, output: memoryview) -> int
         require_java_frame(data)
     elif codec is Compression.SNAPPY:
         return _decompress_snappy(memoryview(data), output)
+    elif codec is Compression.GZIP:
+        return _decompress_gzip(memoryview(data), output)
     try:
         return int(_STREAM_READERS[codec](data, output))
     except cramjam.DecompressionError as error:
@@ -162,6 +167,31 @@ def _move_in_pieces(pages: mmap, size: int) -> bytes:
 
 def _too_large(codec: Compression, bytes_max: int) -> BatchTooLarge:
     return BatchTooLarge(f"a {codec.name.lower()} stream decompresses to more than {bytes_max} bytes")
+
+
+def _decompress_gzip(view: memoryview, output: memoryview) -> int:
+    """Decompress one member, or several that follow each other."""
+    from zlib_ng import zlib_ng  # loaded at first use: most commands and nodes never see gzip
+
+    member = zlib_ng.decompressobj(_GZIP_FORMAT)
+    position = written = 0
+    while position < len(view):
+        if member.eof:
+            member = zlib_ng.decompressobj(_GZIP_FORMAT)
+        packed = view[position : position + _GZIP_INPUT_BYTES]
+        room = len(output) - written
+        try:
+            piece = member.decompress(packed, min(room + 1, _PIECE_BYTES))
+        except zlib_ng.error as error:  # type: ignore[misc]  # its stub declares an instance
+            raise invalid_record(f"malformed gzip stream: {error}") from None
+        if len(piece) > room:
+            raise _too_large(Compression.GZIP, len(output))
+        output[written : written + len(piece)] = piece
+        written += len(piece)
+        position += len(packed) - len(member.unused_data if member.eof else member.unconsumed_tail)
+    if not member.eof:
+        raise invalid_record("a gzip stream is truncated")
+    return written
 
 
 def _compress_snappy(data: Buffer) -> bytes:

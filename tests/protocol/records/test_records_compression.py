@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import random
+import zlib
 from typing import Any
 
 import cramjam
@@ -13,7 +14,7 @@ from hypothesis import strategies as st
 
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import BatchTooLarge, Compression, compress, decompress
-from millstream.protocol.records.compression import REUSED_BYTES
+from millstream.protocol.records.compression import _GZIP_INPUT_BYTES, REUSED_BYTES
 from millstream.protocol.records.legacy import with_kafka_0_8_checksum, with_standard_checksum, xxhash32_short
 from millstream.protocol.records.lz4_frame import read_plain_frame, require_java_frame
 
@@ -119,6 +120,40 @@ def test_decompression_fails_when_other_data_follows_a_stream(codec: Compression
 def test_gzip_of_another_library_is_read() -> None:
     assert unpack(Compression.GZIP, gzip.compress(TEXT)) == TEXT
     assert gzip.decompress(compress(Compression.GZIP, TEXT)) == TEXT
+
+
+@pytest.mark.parametrize("shift", [-9, -1, 0, 1])
+def test_gzip_members_are_read_when_one_ends_near_a_piece_of_the_input(shift: int) -> None:
+    noise = random.Random(7).randbytes(_GZIP_INPUT_BYTES)
+    overhead = len(gzip.compress(noise[:-100], 0)) - len(noise[:-100])
+    first = noise[: len(noise) - overhead + shift]
+    packed = gzip.compress(first, 0)
+    assert len(packed) == _GZIP_INPUT_BYTES + shift
+
+    assert unpack(Compression.GZIP, packed) == first
+    assert unpack(Compression.GZIP, packed + gzip.compress(b"") + gzip.compress(TEXT)) == first + TEXT
+    for damaged in (packed[:-1], packed + b"\0", packed + packed[:10]):
+        with refused():
+            unpack(Compression.GZIP, damaged)
+
+
+def test_gzip_limit_applies_to_all_members_together() -> None:
+    packed = gzip.compress(TEXT) * 3 + gzip.compress(b"")
+
+    assert unpack(Compression.GZIP, packed, 3 * len(TEXT)) == TEXT * 3
+    with too_large():
+        unpack(Compression.GZIP, packed, 3 * len(TEXT) - 1)
+
+
+def test_gzip_fails_when_its_checksum_is_right_but_its_huffman_code_is_incomplete() -> None:
+    """Some libraries read such a stream, but not zlib, which Java's consumers and librdkafka use."""
+    text, deflated = b"a", bytes.fromhex("05c081000000008020d6fd250e01")
+    packed = gzip.compress(text)[:10] + deflated + gzip.compress(text)[-8:]
+    with pytest.raises(zlib.error, match="invalid literal/lengths set"):
+        gzip.decompress(packed)
+
+    with refused():
+        unpack(Compression.GZIP, packed)
 
 
 def test_snappy_is_written_in_javas_format() -> None:
