@@ -154,11 +154,16 @@ def replicate(turn: Turn) -> Figures:
     return {**figures, "records_per_s": min(figures["records_per_s"], statistics.fmean(meanwhile))}
 
 
+def fill(turn: Turn, count: int, **fields: Any) -> None:
+    """Write this number of records with these options, and sync them."""
+    _run(turn.options(message_count=count, duration_s=COUNTED_LIMIT_S, **fields), SilentObserver())
+    os.sync()
+
+
 def read(turn: Turn) -> Figures:
     """Four consumers each read all events of a topic, from the page cache."""
+    fill(turn, READ_EVENTS, partitions=4, concurrency=4, records_per_request=500, payload_pattern="events")
     counted = {"partitions": 4, "message_count": READ_EVENTS, "duration_s": COUNTED_LIMIT_S}
-    _run(turn.options(**counted, concurrency=4, records_per_request=500, payload_pattern="events"), SilentObserver())
-    os.sync()
     result = _run(turn.options(**counted, mode="consume", consumers=4, fan_out=True), SilentObserver())
     if result.total_messages < 4 * READ_EVENTS:
         raise BenchError(f"only {result.total_messages:,} of {4 * READ_EVENTS:,} records were read")

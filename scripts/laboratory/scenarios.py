@@ -17,7 +17,9 @@ from laboratory.consumer_loads import read_from_disk, wait_for_records
 from laboratory.failover import fail_over
 from laboratory.growing_clusters import PARTITIONS_PER_NODE, idle_then_write
 from laboratory.loop_disk import missing_for
+from laboratory.operator_loads import add_replicas, ask_for_offsets
 from laboratory.turn import Figures, Turn
+from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.messages.produce import ACKS_ALL
 
 
@@ -198,6 +200,18 @@ ON_REQUEST = (
         partial(_events, concurrency=32, records_per_request=1000, compression="zstd"), sides=_ALL, writes_much=True,
     ),
     Scenario(
+        "gzip", "1,000 events per request, gzip",
+        partial(_events, concurrency=32, records_per_request=1000, compression="gzip"), sides=_ALL,
+    ),
+    Scenario(
+        "end-offsets", "end offsets of 2,000 partitions",
+        partial(ask_for_offsets, timestamp=LATEST, expected_offset=1), "cpu_us",
+    ),
+    Scenario(
+        "time-offsets", "offsets by time of 2,000 partitions",
+        partial(ask_for_offsets, timestamp=1, expected_offset=0), "cpu_us",
+    ),
+    Scenario(
         "latency-5000", "from producer to consumer at 5,000 events/s",
         partial(_round_trip, rate_limit=5000.0), "p50_us",
     ),
@@ -213,6 +227,10 @@ ON_REQUEST = (
     Scenario(
         "cluster", "three nodes, 1 KB events, acks=all, with consumers",
         loads.replicate, cluster=ClusterServers, writes_much=True,
+    ),
+    Scenario(
+        "new-replicas", "two new replicas of a log of single records",
+        add_replicas, "records_per_cpu_s", cluster=ClusterServers,
     ),
     Scenario(
         "secure", "`headline` with idempotence, ACLs, metrics and TLS",

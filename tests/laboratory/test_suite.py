@@ -11,7 +11,7 @@ import sys
 import pytest
 from style.source_files import ROOT
 
-from laboratory import loads, results
+from laboratory import loads, operator_loads, results
 from laboratory.bare_server import require_stored
 from laboratory.builds import optimisations_of
 from laboratory.free_memory import PIECE_BYTES, warm_free_memory
@@ -275,11 +275,16 @@ def test_sides_take_turns_in_changing_order_and_a_failed_scenario_does_not_end_t
         "slow-syncs",
         "topics",
         "nodes-3",
+        "end-offsets",
+        "time-offsets",
+        "new-replicas",
     ],
 )
 def test_scenario_measures_millstream(name, monkeypatch):
     monkeypatch.setattr(loads, "COMPACTED_EVENTS", 100_000)
     monkeypatch.setattr(loads, "COMPACTED_KEYS", 50_000)
+    monkeypatch.setattr(operator_loads, "ASKED_PARTITIONS", 100)
+    monkeypatch.setattr(operator_loads, "COPIED_RECORDS", 10_000)
     if BY_NAME[name].needs_compiler and shutil.which("cc") is None:
         pytest.skip("needs a C compiler")
     lines, scenario = [], dataclasses.replace(BY_NAME[name], duration_s_min=0.0)
