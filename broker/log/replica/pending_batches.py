@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from millstream.broker.log.files.disk import Buffer
 from millstream.broker.log.log_config import LONG_MAX, LogConfig
+from millstream.broker.log.producers.producer_entry import BATCHES_KEPT
 from millstream.broker.log.producers.producer_snapshots import ProducerSnapshots
 from millstream.broker.log.segments.segment import RELATIVE_OFFSET_MAX, IndexedBatch
 from millstream.checksum import crc32c
@@ -20,6 +21,7 @@ from millstream.protocol.records import (
     LOG_OVERHEAD,
     PLAIN_BATCH_BYTES_MIN,
     RECORD_BATCH_HEADER_SIZE,
+    TRANSACTIONAL_BIT,
     pack_unchecked,
     read_header_fields,
     read_plain_batch,
@@ -30,6 +32,9 @@ NOT_PLAIN = -1
 # Differs from the leader epoch of every append.
 _NO_EPOCH = -2
 _UNKNOWN = -1
+
+# A batch with a producer id: (position, producer id, attributes).
+_Produced = tuple[int, int, int]
 
 
 class PendingBatches:
@@ -42,6 +47,7 @@ class PendingBatches:
         "_last_offset_max",
         "_merged_bytes",
         "_needs_keys",
+        "_newest_merged_offset",
         "_plain_batch_bytes_max",
         "_producers",
         "_timestamp_after_max_ms",
@@ -65,6 +71,7 @@ class PendingBatches:
         self.buffers: list[Buffer] = []
         self._indexed: list[IndexedBatch] = []
         self.count = self.size_bytes = self._merged_bytes = self._indexed_timestamp = 0
+        self._newest_merged_offset: int | None = None
         self._unindexed_bytes = unindexed_bytes
         self.end_offset = end_offset
 
@@ -93,8 +100,10 @@ class PendingBatches:
     def add(self, last_offset: int, size: int, timestamp: int, head: bytes = b"", rest: Buffer = b"") -> None:
         """Add a batch that consists of a new `head` and the `rest`. Without them, the caller adds it to `buffers`."""
         distance = self._unindexed_bytes
-        if self.count and 0 <= distance <= self._index_interval_bytes and timestamp <= self._indexed_timestamp:
+        if self.count and 0 <= distance <= self._index_interval_bytes:
             self._merged_bytes += size
+            if timestamp > self._indexed_timestamp:
+                self._indexed_timestamp, self._newest_merged_offset = timestamp, last_offset
         else:
             self.to_index().append((last_offset, size, timestamp))
             self._indexed_timestamp = timestamp
@@ -112,8 +121,14 @@ class PendingBatches:
             self.buffers += (head, rest)
 
     def to_index(self) -> list[IndexedBatch]:
-        """The batches for `Segment.index`. One that would change no index counts as a part of the batch before it."""
-        if self._merged_bytes:
+        """The batches for `Segment.index`. Neighbours without an index entry are merged.
+
+        If they raise the timestamp, they count as one batch with the offset of the newest. Otherwise they count as a
+        part of the batch before them."""
+        if self._newest_merged_offset is not None:
+            self._indexed.append((self._newest_merged_offset, self._merged_bytes, self._indexed_timestamp))
+            self._merged_bytes, self._newest_merged_offset = 0, None
+        elif self._merged_bytes:
             last_offset, size, timestamp = self._indexed[-1]
             self._indexed[-1] = last_offset, size + self._merged_bytes, timestamp
             self._merged_bytes = 0
@@ -153,6 +168,7 @@ class PendingBatches:
         position, end, states = start, len(records), self._producers.states
         # Small batches are read from a copy, because slices of a memoryview are slow. `at` is the position in it.
         copy, at = b"", 0
+        produced: list[_Produced] = []
         while end - position >= RECORD_BATCH_HEADER_SIZE:
             if len(copy) - at < RECORD_BATCH_HEADER_SIZE:
                 copy, at = records[position : position + COPIED_BYTES_MAX].tobytes(), 0
@@ -172,9 +188,27 @@ class PendingBatches:
             if producer_id >= 0:
                 if states is None or not states.entries or attributes & CONTROL_BIT:
                     break
-                states.update(header, base_offset)
+                produced.append((position, producer_id, attributes))
             self.add(last_offset, size, timestamp)
             position, at = position + size, at + size
         if position > start:
             self.buffers.append(records[start:position])
+        if states is not None and produced:
+            for at in _remembered(produced):
+                header = read_header_fields(records[at : at + RECORD_BATCH_HEADER_SIZE].tobytes(), 0)
+                states.update(header, header[0])
         return position
+
+
+def _remembered(produced: list[_Produced]) -> list[int]:
+    """The positions of the batches that the producer state needs: the last ones of each producer, and transactional
+    ones, which may open a transaction."""
+    counts: dict[int, int] = {}
+    positions = []
+    for position, producer_id, attributes in reversed(produced):
+        count = counts.get(producer_id, 0)
+        if count < BATCHES_KEPT or attributes & TRANSACTIONAL_BIT:
+            counts[producer_id] = count + 1
+            positions.append(position)
+    positions.reverse()
+    return positions

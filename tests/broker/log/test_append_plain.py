@@ -131,6 +131,37 @@ def test_run_of_a_follower_leaves_the_same_state_as_single_batches(sent, offset,
 
 
 @pytest.mark.parametrize("kind", [appending.PendingBatches, SOURCE.PendingBatches], ids=["installed", "source"])
+@pytest.mark.parametrize("seed", range(5))
+def test_long_run_of_a_follower_leaves_the_producers_and_indexes_of_batches_written_alone(kind, seed, monkeypatch):
+    monkeypatch.setattr(appending, "PendingBatches", kind)
+    rng, config = random.Random(seed), LogConfig(index_interval_bytes=400)
+    alone, together = LogOnDisk(config), LogOnDisk(config)
+    epochs, batches = dict.fromkeys(range(4), 0), []
+    for offset in range(150):
+        [producer_id] = rng.choices(range(4), [10, 10, 10, 1])
+        epochs[producer_id] += rng.random() < 0.1
+        data = batch(
+            bytes(rng.randrange(60)), timestamp=NOW_MS + offset + rng.randrange(5), transactional=rng.random() < 0.03,
+            producer_id=producer_id, producer_epoch=epochs[producer_id], base_sequence=offset,
+        )  # fmt: skip
+        batches.append(stamp(data, offset, EPOCH))
+        alone.log.appender.append_stored(memoryview(batches[-1]), read_batch_header(batches[-1]))
+        alone.write_out()
+
+    for run in (batches[:3], batches[3:]):
+        together.log.appender.append_as_follower(b"".join(run))
+        together.write_out()
+
+    def details(log):
+        states, active = log.producer_states, log.active
+        indexes = active.offset_index.load(), active.time_index.load(), active.offset_of_max_timestamp
+        return list(states.ongoing.items()), sorted(states.active(), key=lambda each: each.producer_id), indexes
+
+    assert state(together) == state(alone)
+    assert details(together.log) == details(alone.log)
+
+
+@pytest.mark.parametrize("kind", [appending.PendingBatches, SOURCE.PendingBatches], ids=["installed", "source"])
 def test_run_of_a_follower_ends_at_the_damaged_batch_wherever_its_copy_ends(kind, monkeypatch):
     monkeypatch.setattr(appending, "PendingBatches", kind)
     log = LogOnDisk().log
