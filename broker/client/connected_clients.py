@@ -114,12 +114,13 @@ def list_clients(client: Client, wanted: ClientFilter) -> ClientList:
 
 def _ask(client: Client, node: int) -> list[DescribedClient] | str:
     """The clients of a node, or why they are unknown."""
+    broker = None
     try:
         broker = client.broker(node)
-        if PrivateApiKey.DESCRIBE_CLIENTS not in broker.api_versions:
-            return _CANNOT_TELL
         response = broker.send(DescribeClientsRequest(), DescribeClientsResponse)
     except ClientError as error:
+        if broker is not None and PrivateApiKey.DESCRIBE_CLIENTS not in broker.api_versions:
+            return _CANNOT_TELL
         return f"does not answer ({error})"
     check(response.error_code, response.error_message, about="cannot list the clients")
     return response.clients

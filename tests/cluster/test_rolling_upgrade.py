@@ -14,6 +14,7 @@ from support.faults.cluster_scenario import ClusterLoad, loaded
 from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import wait_until_all_in_sync
+from support.processes.console_client import ConsoleClient, console_url
 from support.processes.former_version import (
     former_ref,
     former_version,
@@ -134,7 +135,7 @@ def test_forgotten_node_of_the_last_release_is_named(tmp_path, capsys):
         node.source = former
     with cluster:
         for node in (cluster.nodes[1], cluster.nodes[2]):
-            node.source = None
+            node.source, node.settings["admin.port"] = None, "0"
             node.restart()
 
         def is_named_by(*command, status):
@@ -145,6 +146,9 @@ def test_forgotten_node_of_the_last_release_is_named(tmp_path, capsys):
         assert is_named_by("features", "upgrade", status=1)
         assert run(["clients", "-b", cluster.bootstrap]) == 1
         assert "The clients of node 3 are unknown: it cannot tell" in capsys.readouterr().err
+        assert "node 3 are unknown: it cannot tell" in ConsoleClient(console_url(cluster.nodes[1].log_path)).page(
+            "/clients"
+        )
 
 
 # In this order, each with a part of its output.

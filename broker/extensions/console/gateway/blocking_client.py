@@ -102,6 +102,8 @@ class _Connection(Connection):
         except CancelledError:
             raise ClientError(STOPPED) from None
         except PeerUnreachable as error:
+            if self._peer is not None and (versions := self._peer.versions) and key not in versions.ranges:
+                del self.api_versions[key]  # the node runs an older release
             raise Unreachable(f"{self.address} did not answer: {error}") from None
 
     def start(
