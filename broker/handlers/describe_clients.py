@@ -25,9 +25,8 @@ def handle(
     services: Services, context: RequestContext, request: DescribeClientsRequest
 ) -> Steps[DescribeClientsResponse]:
     require(services, context, permission_of(PrivateApiKey.DESCRIBE_CLIENTS, Resource.CLUSTER))
-    yield from services.clients.collect_all()
     response = DescribeClientsResponse()
-    for row in services.clients.rows():
+    for row in (yield from services.clients.rows()):
         response.clients.append(_described(row, services.metadata.image, services.clock.monotonic_ms()))
         yield
     # Another node asks for its console, which hides what its own user may not see.

@@ -16,8 +16,7 @@ further ones are dropped, and their counts go to a row with a coarser key:
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from operator import add
 from typing import NamedTuple, Protocol
@@ -30,7 +29,7 @@ from millstream.broker.text.printing import without_middle
 
 WINDOW_MS, PERIOD_MS = 60_000, 10_000
 # How long a row stays after its last connection, and a topic or group after its last use.
-KEPT_MS = 300_000
+KEPT_MS, SWEEPS_PER_KEPT = 300_000, 5
 LEFT_ROWS_MAX = 2000
 # The topics and groups in all rows together, and the groups in one row.
 NAMES_MAX, ROW_GROUPS_MAX = 100_000, 100
@@ -99,36 +98,34 @@ class ClientTable:
         self._slices = slices
         self._is_node = is_node
         self._rows: dict[RowKey, Row] = {}
-        # The rows without connections, the oldest first.
-        self._left: OrderedDict[Row, None] = OrderedDict()
+        # The rows without connections.
+        self._left: set[Row] = set()
         self._row_of: dict[CountingConnection, Row] = {}
         # The connections that have something to collect, and since which period.
         self._active: dict[CountingConnection, int] = {}
         self._name_count = 0
-        self._timer: asyncio.TimerHandle | None = None
+        self._will_collect = self._will_sweep = False
 
     def add_active(self, connection: CountingConnection) -> None:
         period, passed_ms = divmod(self._clock.monotonic_ms(), PERIOD_MS)
         self._active[connection] = period
-        if self._timer is None:
-            self._timer = self._loop.call_later((PERIOD_MS - passed_ms + 1) / 1000, self._period_ended)
+        if not self._will_collect:
+            self._will_collect = True
+            self._loop.call_later((PERIOD_MS - passed_ms + 1) / 1000, self._period_ended)
 
     def _period_ended(self) -> None:
-        self._timer = None
-        self._slices.start(self.collect_all())
+        self._will_collect = False
+        self._slices.start(self._collect_all())
 
-    def collect_all(self) -> Steps[None]:
+    def _collect_all(self) -> Steps[None]:
         for connection in list(self._active):
             self._collect(connection)
             yield
 
-    def rows(self) -> Iterator[Row]:
-        """The rows as `collect_all` has left them. The caller may pause between two."""
-        self._forget_left(self._clock.monotonic_ms())
-        for row in list(self._rows.values()):
-            if self._rows.get(row.key) is row:
-                self._forget_old(row, self._clock.monotonic_ms())
-                yield row
+    def rows(self) -> Steps[list[Row]]:
+        yield from self._collect_all()
+        yield from self._forget_all_old()
+        return list(self._rows.values())
 
     def leave(self, connection: CountingConnection) -> None:
         """Called when a connection ends, and before it changes its client id."""
@@ -148,8 +145,6 @@ class ClientTable:
         if not connection.is_served and activity.failure is None:
             return  # the user is not known yet
         row = self._attach(connection)
-        if period not in row.counts:
-            self._forget_old(row, now_ms)
         if any(counts):
             row.add_counts(period, counts)
         row.add_failure(activity.failure)
@@ -182,7 +177,8 @@ class ClientTable:
     def _row(self, key: RowKey) -> Row:
         """The row of this key, which no longer counts as left."""
         row = self._rows.get(key) or self._rows.setdefault(key, Row(key))
-        self._left.pop(row, None)
+        self._left.discard(row)
+        self._sweep_later()
         return row
 
     def _detach(self, connection: CountingConnection) -> None:
@@ -193,13 +189,13 @@ class ClientTable:
         if row.connections:
             return
         now_ms = self._clock.monotonic_ms()
-        self._forget_left(now_ms)
         if not row.software and not row.counts and row.failure is None:
             self._remove(row)  # such as the probe of a load balancer
             return
         if len(self._left) >= LEFT_ROWS_MAX // 2:
             row = self._drop(row, now_ms)
-        row.left_ms, self._left[row] = now_ms, None
+        row.left_ms = now_ms
+        self._left.add(row)
 
     def _drop(self, row: Row, now_ms: int) -> Row:
         """Remove a row, and return the coarser one that has its counts now."""
@@ -208,8 +204,6 @@ class ClientTable:
             key = RowKey(None, None, None, is_node=False)
         self._remove(row)
         others = self._row(key)
-        if row.counts.keys() - others.counts.keys():
-            self._forget_old(others, now_ms)
         others.dropped_rows += 1
         for period, counts in row.counts.items():
             others.add_counts(period, counts)
@@ -235,6 +229,22 @@ class ClientTable:
 
     # --- forgetting --------------------------------------------------------------------------------------------
 
+    def _sweep_later(self) -> None:
+        if self._rows and not self._will_sweep:
+            self._will_sweep = True
+            self._loop.call_later(KEPT_MS / SWEEPS_PER_KEPT / 1000, self._sweep)
+
+    def _sweep(self) -> None:
+        self._will_sweep = False
+        self._slices.start(self._forget_all_old())
+        self._sweep_later()
+
+    def _forget_all_old(self) -> Steps[None]:
+        for key in list(self._rows):
+            if key in self._rows:
+                self._forget_old(self._rows[key], self._clock.monotonic_ms())
+            yield
+
     def _forget_old(self, row: Row, now_ms: int) -> None:
         for period in [each for each in row.counts if (each + 1) * PERIOD_MS <= now_ms - WINDOW_MS]:
             del row.counts[period]
@@ -242,10 +252,8 @@ class ClientTable:
             for name in [name for name, used_ms in kept.items() if used_ms < now_ms - KEPT_MS]:
                 del kept[name]
                 self._name_count -= 1
-
-    def _forget_left(self, now_ms: int) -> None:
-        while self._left and (row := next(iter(self._left))).left_ms < now_ms - KEPT_MS:
-            del self._left[row]
+        if row in self._left and row.left_ms < now_ms - KEPT_MS:
+            self._left.remove(row)
             self._remove(row)
 
     def _remove(self, row: Row) -> None:

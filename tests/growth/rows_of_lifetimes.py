@@ -5,8 +5,10 @@ Each function lets the things with these `names` come and go."""
 from __future__ import annotations
 
 import asyncio
+from contextlib import contextmanager
 from functools import partial
 
+import pytest
 from simulation.machines.cluster import LOGIN_PORT
 from support.garbage import only_new_objects
 
@@ -39,8 +41,16 @@ LOGINS = {
 }
 
 
+@contextmanager
+def short_memory_of_clients():
+    """Like the lifetimes in `SETTINGS`, which have settings."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("millstream.broker.network.client_table.KEPT_MS", 5000)
+        yield
+
+
 def kept_after(come_and_go, expiry_s, cluster_options, size, meter):
-    with only_new_objects(), used_cluster(**cluster_options) as cluster:
+    with short_memory_of_clients(), only_new_objects(), used_cluster(**cluster_options) as cluster:
         cluster.run(actions.create_topics(cluster.user, [TOPIC]))
         cluster.run(cluster.user.scrape())  # from now on, the node counts requests
         cluster.run(come_and_go(cluster.user, [f"name-{number}" for number in range(size)]))

@@ -36,8 +36,7 @@ class Heartbeats(Served):
         return HeartbeatResponse(error_code=request.generation_id)
 
     def rows(self):
-        finish(self.dispatcher.clients.collect_all())
-        return {row.key.client_id: row for row in self.dispatcher.clients.rows()}
+        return {row.key.client_id: row for row in finish(self.dispatcher.clients.rows())}
 
     def last_minute(self, client_id="app"):
         return self.rows()[client_id].last_minute(self.clock.time_ms)
@@ -145,7 +144,7 @@ def test_flood_from_many_hosts_ends_in_one_row(monkeypatch):
             served.rows()
             connection.session.client_host = f"10.0.0.{number}"
 
-        rows = list(served.dispatcher.clients.rows())
+        rows = finish(served.dispatcher.clients.rows())
         assert [(row.key.host is None, row.dropped_rows) for row in rows if row.key.client_id is None] == [
             (False, 1),
             (False, 1),
