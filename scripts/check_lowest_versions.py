@@ -38,7 +38,7 @@ TESTS = {
     "typer": ["tests/broker/tools/cli/test_kafka_cli_compat.py", "tests/broker/tools/cli/test_failures.py"],
     "rich": ["tests/broker/tools/cli/test_help.py"],
     "cryptography": ["tests/broker/tools/cli/test_local_security.py", "tests/broker/security/test_trust_stores.py"],
-    "pyyaml": ["tests/broker/extensions/setup/test_reader.py"],
+    "pyyaml": ["tests/broker/setup/test_reader.py"],
     "pyjwt": ["tests/broker/security/test_oauthbearer.py"],
     "gssapi": ["tests/broker/security/test_kerberos.py"],
     "fastavro": ["tests/broker/schemas/test_value_round_trips.py"],

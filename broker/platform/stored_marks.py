@@ -4,7 +4,7 @@ Data directories contain these, so none may change, and all must stay readable. 
 field and the next `metadata.version`. docs/decisions/0007 has the same list.
 
 One mark is defined in `protocol`, which cannot import this module: a producer id from `CHOSEN_PRODUCER_ID_MIN` on is
-that of a topic's first records, see `extensions/setup/first_records.py`.
+that of a topic's first records, see `setup/first_records.py`.
 """
 
 # --- resource names of the brokers' config records ---

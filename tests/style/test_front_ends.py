@@ -4,7 +4,13 @@ import ast
 
 from style.source_files import product_files
 
-FRONT_ENDS = ("broker/tools/cli/", "broker/tools/testing/", "broker/extensions/console/", "broker/extensions/setup/")
+FRONT_ENDS = (
+    "broker/tools/cli/",
+    "broker/tools/testing/",
+    "broker/extensions/console/",
+    "broker/extensions/setup/",
+    "broker/setup/",
+)
 # The requests that change something, and the functions of `broker/client/` that send them.
 CHANGES = {
     "topics and settings": """CreateTopicsRequest CreatePartitionsRequest DeleteTopicsRequest

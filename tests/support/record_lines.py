@@ -2,11 +2,11 @@
 
 from typing import NamedTuple
 
-from millstream.broker.extensions.record_files.formats import InputFormat
-from millstream.broker.extensions.record_files.lines import Lines
-from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS, Reporter
-from millstream.broker.extensions.record_files.templates import Block
-from millstream.broker.extensions.record_files.value_lines import ValueRules
+from millstream.broker.record_files.formats import InputFormat
+from millstream.broker.record_files.lines import Lines
+from millstream.broker.record_files.parsing import NO_SCHEMAS, Reporter
+from millstream.broker.record_files.templates import Block
+from millstream.broker.record_files.value_lines import ValueRules
 from millstream.protocol.records import RecordColumns
 
 

@@ -1,24 +1,4 @@
-"""The set-up file: topics, settings of groups, schemas, mirrors, users, ACLs, quotas and first records, in YAML.
+"""What a node does with a set-up file: it applies the file at its start, and returns a test's cluster to it.
 
-It works with any Kafka-compatible cluster, through `client/`. Nothing of this package is imported without such a file.
-
-    yaml_tree  →  reader  →  description  →  applying  →  topics, subjects, first_records, mirrors, access
-                                         →  pruning
+`broker/setup/` reads and applies files. Read `node_setup.py` first, and `node_reset.py` for tests.
 """
-
-from millstream.broker.extensions.setup.applying import Target, apply_setup, plan_setup
-from millstream.broker.extensions.setup.description import Setup, SetupError
-from millstream.broker.extensions.setup.plan import Change
-from millstream.broker.extensions.setup.reader import read_setup
-from millstream.broker.extensions.setup.topics_variable import topics_from_variable
-
-__all__ = [
-    "Change",
-    "Setup",
-    "SetupError",
-    "Target",
-    "apply_setup",
-    "plan_setup",
-    "read_setup",
-    "topics_from_variable",
-]

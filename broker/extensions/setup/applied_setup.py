@@ -25,8 +25,6 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.users import ITERATIONS_DEFAULT
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.node_settings import SETUP_FILE
-from millstream.broker.extensions.setup.description import Setting, Setup, Subject, Topic
-from millstream.broker.extensions.setup.entries import Key, acl_key, digests_of, entries_of, quota_key, report_entries
 from millstream.broker.metadata import (
     SCHEMAS,
     MetadataImage,
@@ -37,6 +35,8 @@ from millstream.broker.metadata import (
 )
 from millstream.broker.metadata.applied_setups import key_digest
 from millstream.broker.metadata.rebuilt import is_rebuilt
+from millstream.broker.setup.description import Setting, Setup, Subject, Topic
+from millstream.broker.setup.entries import Key, acl_key, digests_of, entries_of, quota_key, report_entries
 from millstream.protocol import KafkaError
 from millstream.protocol.messages.internal import SetupEntry
 from millstream.wal import Filesystem, StorageError, read_checked, write_checked

@@ -16,16 +16,16 @@ from millstream.broker.client.registry import RegistryClient
 from millstream.broker.config import BrokerConfig, ConfigError, effective_topic_configs, validate_topic_configs
 from millstream.broker.config.group_configs import check_group_changes, group_definition
 from millstream.broker.controller.client_quotas import check_quota, read_entity
-from millstream.broker.extensions.setup import Setup, SetupError, read_setup, topics_from_variable
-from millstream.broker.extensions.setup.description import Group, Place, Quota, Setting, Subject, Topic
-from millstream.broker.extensions.setup.plan import Plan
-from millstream.broker.extensions.setup.reader import PARTITIONS_MAX
-from millstream.broker.extensions.setup.record_files import check_lines, read_records
-from millstream.broker.extensions.setup.subjects import Subjects
-from millstream.broker.extensions.setup.topics import check_collisions
 from millstream.broker.metadata import MetadataImage, topic_name_problem
 from millstream.broker.operations.mirror_settings import parse_settings, require_named_token
 from millstream.broker.schemas.parsing import supported_types
+from millstream.broker.setup import Setup, SetupError, read_setup, topics_from_variable
+from millstream.broker.setup.description import Group, Place, Quota, Setting, Subject, Topic
+from millstream.broker.setup.plan import Plan
+from millstream.broker.setup.reader import PARTITIONS_MAX
+from millstream.broker.setup.record_files import check_lines, read_records
+from millstream.broker.setup.subjects import Subjects
+from millstream.broker.setup.topics import check_collisions
 from millstream.broker.text.printing import count_text
 from millstream.protocol import KafkaError
 

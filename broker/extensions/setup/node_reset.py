@@ -38,17 +38,18 @@ from millstream.broker.client.registry import RegistryRefused
 from millstream.broker.extensions.faults.members import OpenMembers, has_absent_members, not_reading, remove_from_groups
 from millstream.broker.extensions.faults.rules import ResetOptions
 from millstream.broker.extensions.schemas.resetting import decide_reset
-from millstream.broker.extensions.setup import Setup, SetupError, emptying, read_setup, removing
-from millstream.broker.extensions.setup.applying import make_changes, write_records_again
-from millstream.broker.extensions.setup.description import Place, User
+from millstream.broker.extensions.setup import emptying, removing
 from millstream.broker.extensions.setup.node_checks import StartSetup
 from millstream.broker.extensions.setup.node_setup import own_target
 from millstream.broker.extensions.setup.own_client import OwnConnections, OwnRegistry
-from millstream.broker.extensions.setup.subjects import Subjects
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import SCHEMAS, MetadataImage, is_internal
 from millstream.broker.network import Dispatcher
 from millstream.broker.operations.transactions import abort_all_of_node
+from millstream.broker.setup import Setup, SetupError, read_setup
+from millstream.broker.setup.applying import make_changes, write_records_again
+from millstream.broker.setup.description import Place, User
+from millstream.broker.setup.subjects import Subjects
 from millstream.protocol import ErrorCode, KafkaError, TopicIdPartition, TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL, ListedGroup, ListGroupsRequest
 

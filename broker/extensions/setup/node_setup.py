@@ -34,15 +34,15 @@ from millstream.broker.config.node_settings import BETWEEN_PROCESSES
 from millstream.broker.controller import REPLICAS_MAX_BY_DEFAULT, may_be_broker
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.tasks import TaskKind, start_task
-from millstream.broker.extensions.setup import Change, Setup, SetupError
 from millstream.broker.extensions.setup.applied_setup import AppliedSetup
-from millstream.broker.extensions.setup.applying import Target, make_changes, plan_setup
 from millstream.broker.extensions.setup.node_checks import StartSetup
 from millstream.broker.extensions.setup.own_client import OwnConnections, OwnRegistry
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import MetadataImage, name_some
 from millstream.broker.network import Address, Dispatcher
 from millstream.broker.security import SCRAM_MECHANISMS, credential_of, salt_password
+from millstream.broker.setup import Change, Setup, SetupError
+from millstream.broker.setup.applying import Target, make_changes, plan_setup
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError
 
 if TYPE_CHECKING:

@@ -10,11 +10,11 @@ from millstream.broker.client.configs import Alterations
 from millstream.broker.client.mirrors import DeleteMirror, Outcome, send_command
 from millstream.broker.client.quotas import comparable, describe_quotas
 from millstream.broker.client.users import describe_users
-from millstream.broker.extensions.setup.description import Setup
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.operations.access import AccessChange
 from millstream.broker.operations.settings import SettingsChange
 from millstream.broker.operations.topics import Deletion
+from millstream.broker.setup.description import Setup
 from millstream.protocol.config_numbers import ResourceType
 
 

@@ -20,8 +20,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.extensions.record_files.lines import InvalidLine, Layout, LineLimit
-from millstream.broker.extensions.record_files.readers import read_lines as read_blocks
+from millstream.broker.record_files.lines import InvalidLine, Layout, LineLimit
+from millstream.broker.record_files.readers import read_lines as read_blocks
 from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.events import EVENT_BYTES, make_event
 from millstream.protocol.records import (

@@ -6,8 +6,8 @@ from contextlib import closing
 from os import PathLike
 
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
-from millstream.broker.extensions.setup import SetupError, Target, apply_setup, read_setup
-from millstream.broker.extensions.setup.access import check_administrators
+from millstream.broker.setup import SetupError, Target, apply_setup, read_setup
+from millstream.broker.setup.access import check_administrators
 from millstream.broker.tools.cli.variables_for_tests import registry_login, with_login
 from millstream.broker.tools.testing.arguments import warn
 from millstream.broker.tools.testing.cluster import Cluster

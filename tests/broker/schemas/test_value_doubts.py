@@ -10,7 +10,7 @@ from random import Random
 import pytest
 from support.record_lines import line_parser
 
-from millstream.broker.extensions.record_files.parsing import Encoders
+from millstream.broker.record_files.parsing import Encoders
 from millstream.broker.schemas.values.decoding import Decoder
 from millstream.broker.schemas.values.doubts import WARNINGS_MAX, DoubtReport
 from millstream.broker.schemas.values.encoding import Encoder

@@ -34,11 +34,11 @@ from millstream.broker.extensions.console.messages.topic_reader import TopicRead
 from millstream.broker.extensions.console.parameters import Parameters, download_query, one_of, whole_number
 from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.extensions.console.rendering.times import time_text
-from millstream.broker.extensions.record_files.csv_rows import CSV_COLUMNS
-from millstream.broker.extensions.record_files.json_export import json_lines
-from millstream.broker.extensions.record_files.templates import Block, Decoded
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
+from millstream.broker.record_files.csv_rows import CSV_COLUMNS
+from millstream.broker.record_files.json_export import json_lines
+from millstream.broker.record_files.templates import Block, Decoded
 from millstream.broker.schemas.values.decoding import Schemas, decode
 from millstream.broker.schemas.values.framing import Side, framed, schema_names
 from millstream.broker.security import READ_TOPIC

@@ -23,17 +23,17 @@ from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.extensions.console.parameters import chosen_partitioner, is_checked, one_of
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import action, check_box, labelled, select, text_field
-from millstream.broker.extensions.record_files.formats import InputFormat, origin_of
-from millstream.broker.extensions.record_files.json_import import is_exported
-from millstream.broker.extensions.record_files.lines import InvalidLine, Layout, Lines
-from millstream.broker.extensions.record_files.parsing import Encoders, Parser, Reporter, parsed, require_partitions
-from millstream.broker.extensions.record_files.readers import lines_of
-from millstream.broker.extensions.record_files.value_lines import ValueRules
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.imports import Import, Origin, Wish
 from millstream.broker.operations.old_records import TooOld
 from millstream.broker.operations.partitioners import Partitioner, UnknownPartition
+from millstream.broker.record_files.formats import InputFormat, origin_of
+from millstream.broker.record_files.json_import import is_exported
+from millstream.broker.record_files.lines import InvalidLine, Layout, Lines
+from millstream.broker.record_files.parsing import Encoders, Parser, Reporter, parsed, require_partitions
+from millstream.broker.record_files.readers import lines_of
+from millstream.broker.record_files.value_lines import ValueRules
 from millstream.broker.schemas.values.decoding import Schemas, decode
 from millstream.broker.schemas.values.framing import SIDES, Framed, SchemaUse, framed
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC

@@ -46,10 +46,10 @@ from millstream.broker.extensions.console.rendering.layout import (
     partition_field,
     select,
 )
-from millstream.broker.extensions.record_files.formats import InputFormat
-from millstream.broker.extensions.record_files.parsing import Encoders
 from millstream.broker.metadata import SCHEMAS, TopicImage
 from millstream.broker.network.http import HttpError
+from millstream.broker.record_files.formats import InputFormat
+from millstream.broker.record_files.parsing import Encoders
 from millstream.broker.schemas.json_schema.engine import JsonEngine
 from millstream.broker.schemas.values.decoding import Decoder, Schemas
 from millstream.broker.schemas.values.doubts import DoubtReport

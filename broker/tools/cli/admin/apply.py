@@ -8,11 +8,11 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.extensions.setup import Change, SetupError, Target, apply_setup, plan_setup, read_setup
-from millstream.broker.extensions.setup.access import check_administrators
-from millstream.broker.extensions.setup.pruning import find_extras, prune
-from millstream.broker.extensions.setup.topics import accepting_loss
 from millstream.broker.operations.settings import warn_of_settings
+from millstream.broker.setup import Change, SetupError, Target, apply_setup, plan_setup, read_setup
+from millstream.broker.setup.access import check_administrators
+from millstream.broker.setup.pruning import find_extras, prune
+from millstream.broker.setup.topics import accepting_loss
 from millstream.broker.text.printing import with_full_stop
 from millstream.broker.tools.cli.options import Json, SchemaRegistry
 from millstream.broker.tools.cli.output import counted, say, show, show_json, warn

@@ -43,7 +43,7 @@ def setup_needs(settings: Mapping[str, str]) -> SetupNeeds:
     """The needs of the set-up file that `settings` name, if any. Raises SetupError."""
     if not settings.get(SETUP_FILE):
         return SetupNeeds()
-    from millstream.broker.extensions.setup import read_setup
+    from millstream.broker.setup import read_setup
 
     environment = _WithRandomPasswords()
     setup = read_setup(settings[SETUP_FILE], environment, with_mirrors=False)

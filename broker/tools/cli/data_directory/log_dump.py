@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from millstream.broker.client.errors import InvalidArgument
-from millstream.broker.extensions.record_files.json_export import plain_field
+from millstream.broker.record_files.json_export import plain_field
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import format_cell, show, show_json
 from millstream.protocol.records import Buffer, Record

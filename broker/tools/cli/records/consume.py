@@ -10,8 +10,8 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.extensions.record_files.templates import no_schema
 from millstream.broker.operations.time_range import TimeRange
+from millstream.broker.record_files.templates import no_schema
 from millstream.broker.text.number_types import NumberType
 from millstream.broker.text.printing import unescaped
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool

@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import cache
 
 from millstream.broker.client.client import Client
-from millstream.broker.extensions.record_files.templates import Block, Decode, Decoded, no_schema
+from millstream.broker.record_files.templates import Block, Decode, Decoded, no_schema
 from millstream.broker.schemas.values.framing import Side, framed
 from millstream.broker.text.number_types import NumberType
 from millstream.broker.tools.cli.output import say

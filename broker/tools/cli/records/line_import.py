@@ -8,8 +8,8 @@ from contextlib import contextmanager, suppress
 from millstream.broker.client.errors import ClientError, Unreachable
 from millstream.broker.client.new_records import NewRecords
 from millstream.broker.client.producer import MissingPartition, RecordsRefused
-from millstream.broker.extensions.record_files.lines import InvalidLine, Lines, UnreadableLine
 from millstream.broker.operations.imports import Import
+from millstream.broker.record_files.lines import InvalidLine, Lines, UnreadableLine
 from millstream.broker.tools.cli.output import counted, say
 from millstream.broker.tools.cli.records.interrupts import Interrupts, ended_like_ctrl_c
 

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Protocol
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import THROTTLED_S_MAX, Batches, Progress
 from millstream.broker.client.errors import Unreachable
-from millstream.broker.extensions.record_files.templates import Block, Printer
 from millstream.broker.platform.heap import keep_freed_memory
+from millstream.broker.record_files.templates import Block, Printer
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import needing
 from millstream.broker.tools.cli.output import progress_bar, say

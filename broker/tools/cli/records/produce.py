@@ -16,14 +16,14 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.extensions.record_files.formats import InputFormat, placing
-from millstream.broker.extensions.record_files.lines import Content, Layout, LineLimit
-from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS, Encoders, Parser, Reporter, each_line, parsed
-from millstream.broker.extensions.record_files.value_lines import ValueRules
 from millstream.broker.operations.imports import Import, Wish
 from millstream.broker.operations.old_records import RetentionCheck
 from millstream.broker.operations.partitioners import Partitioner
 from millstream.broker.platform.heap import keep_freed_memory
+from millstream.broker.record_files.formats import InputFormat, placing
+from millstream.broker.record_files.lines import Content, Layout, LineLimit
+from millstream.broker.record_files.parsing import NO_SCHEMAS, Encoders, Parser, Reporter, each_line, parsed
+from millstream.broker.record_files.value_lines import ValueRules
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import (
     ConsoleProperties,

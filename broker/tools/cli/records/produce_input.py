@@ -14,10 +14,10 @@ import typer
 
 from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
-from millstream.broker.extensions.record_files.lines import LINE_BYTES_MAX, InvalidLine, Layout, LineLimit, Lines
-from millstream.broker.extensions.record_files.parsing import Parser, parsed
-from millstream.broker.extensions.record_files.readers import read_lines
 from millstream.broker.operations.old_records import RetentionCheck, TooOld
+from millstream.broker.record_files.lines import LINE_BYTES_MAX, InvalidLine, Layout, LineLimit, Lines
+from millstream.broker.record_files.parsing import Parser, parsed
+from millstream.broker.record_files.readers import read_lines
 from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.protocol.records import Header
 
@@ -54,7 +54,7 @@ class Source:
             for lines in self._trial_lines(retention):
                 are_verbatim.add(lines.is_verbatim)
                 if retention is not None and not has_old:
-                    from millstream.broker.extensions.record_files.json_import import has_old_record
+                    from millstream.broker.record_files.json_import import has_old_record
 
                     has_old = has_old_record(self._without_skipped(lines), retention)
                 yield lines

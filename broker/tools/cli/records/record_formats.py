@@ -8,7 +8,7 @@ from functools import partial
 
 import typer
 
-from millstream.broker.extensions.record_files.templates import (
+from millstream.broker.record_files.templates import (
     Block,
     Decode,
     Field,
@@ -100,7 +100,7 @@ def may_print_headers(kind: Format | Template, properties: Properties) -> bool:
 
 def _json_printer(decode: Decode, line_end: bytes) -> Printer:
     # Imported late: it loads an encoder of JSON.
-    from millstream.broker.extensions.record_files.json_export import json_lines
+    from millstream.broker.record_files.json_export import json_lines
 
     def lines_of(block: Block) -> bytes:
         lines = visible_utf8(json_lines(block, decode))

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryClient
-from millstream.broker.extensions.record_files.templates import Block, Decoded
+from millstream.broker.record_files.templates import Block, Decoded
 from millstream.broker.schemas.values.decoding import (
     DECODED_WITH,
     Decoder,

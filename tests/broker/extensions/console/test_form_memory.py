@@ -8,9 +8,9 @@ import pytest
 from millstream.broker.extensions.console.console import _form
 from millstream.broker.extensions.console.known_fields import FormRules
 from millstream.broker.extensions.console.messages.line_sending import _records
-from millstream.broker.extensions.record_files.lines import Layout
-from millstream.broker.extensions.record_files.parsing import NO_SCHEMAS
-from millstream.broker.extensions.record_files.readers import lines_of
+from millstream.broker.record_files.lines import Layout
+from millstream.broker.record_files.parsing import NO_SCHEMAS
+from millstream.broker.record_files.readers import lines_of
 
 
 def with_peak_bytes(work):

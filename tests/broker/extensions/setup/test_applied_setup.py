@@ -3,12 +3,12 @@
 import pytest
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.extensions.setup import Setup, read_setup
 from millstream.broker.extensions.setup.applied_setup import FILE_NAME, AppliedSetup
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta, PublishedSettings
 from millstream.broker.metadata.node_settings import settings_record
 from millstream.broker.metadata.rebuilt import rebuilt_record
 from millstream.broker.metadata.records import RESOURCE_TOPIC, ClusterIdRecord, ConfigRecord, TopicRecord
+from millstream.broker.setup import Setup, read_setup
 from millstream.wal import OsFilesystem
 
 FILE = """\

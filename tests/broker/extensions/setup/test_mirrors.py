@@ -12,9 +12,9 @@ from millstream.broker.client.mirrors import describe_mirror, describe_mirrors
 from millstream.broker.client.sites import SITE_TOPIC
 from millstream.broker.config import BrokerConfig
 from millstream.broker.extensions.mirrors.commands import commands
-from millstream.broker.extensions.setup import SetupError, read_setup
 from millstream.broker.extensions.setup.node_checks import checked_setup
 from millstream.broker.metadata import encode_records
+from millstream.broker.setup import SetupError, read_setup
 from millstream.broker.tools.cli.app import run
 
 QUICK = "fetch.backoff.ms: 20, mirror.failed.retry.max.backoff.ms: 100, mirror.metadata.refresh.interval.ms: 100"

@@ -334,7 +334,7 @@ def test_nothing_of_the_setup_is_loaded_without_a_file(has_file, file, tmp_path)
         message = process.stdout.read()
 
     imported = set(re.findall(r"\| +(\S+)$", (tmp_path / "imports").read_text(), re.MULTILINE))
-    names = ("extensions.setup", "client.client")
+    names = ("setup", "extensions.setup", "client.client")
     names += tuple(f"extensions.setup.{name}" for name in ("node_setup", "node_checks", "own_client"))
     of_setup = {"yaml", *(f"millstream.broker.{name}" for name in names)}
     assert imported & of_setup == (of_setup if has_file else set())

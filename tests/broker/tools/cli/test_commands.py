@@ -19,7 +19,7 @@ from millstream.broker.client.offsets import commit_offsets
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.reassignments import reassign
 from millstream.broker.config.group_configs import PAUSE
-from millstream.broker.extensions.record_files.lines import Lines
+from millstream.broker.record_files.lines import Lines
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
 from millstream.broker.tools.cli.records.line_import import LineImport

@@ -9,7 +9,7 @@ from contextlib import closing
 import pytest
 from support.record_lines import InputRecord, line_parser
 
-from millstream.broker.extensions.record_files.lines import InvalidLine
+from millstream.broker.record_files.lines import InvalidLine
 from millstream.broker.security.client_config import with_librdkafka_settings
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.other_tools.kcat_options import spelled_out

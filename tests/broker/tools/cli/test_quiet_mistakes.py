@@ -14,9 +14,9 @@ from support.thread_node import ThreadNode
 
 from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.registry import RegistryClient
-from millstream.broker.extensions.record_files.parsing import Encoders
-from millstream.broker.extensions.setup import read_setup
-from millstream.broker.extensions.setup.record_files import read_records
+from millstream.broker.record_files.parsing import Encoders
+from millstream.broker.setup import read_setup
+from millstream.broker.setup.record_files import read_records
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.records.produce import produce
 

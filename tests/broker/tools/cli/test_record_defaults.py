@@ -8,7 +8,7 @@ import pytest
 from support.thread_node import NOW_MS, ThreadNode
 
 from millstream.broker.client.offsets import committed_offsets, end_offsets
-from millstream.broker.extensions.record_files.readers import CHUNK_BYTES
+from millstream.broker.record_files.readers import CHUNK_BYTES
 from millstream.broker.tools.cli.app import run
 
 DAY_MS = 24 * 3600 * 1000

@@ -15,8 +15,8 @@ from support.record_lines import printed
 
 from millstream.broker.client.client import parse_addresses
 from millstream.broker.client.errors import ClientError
-from millstream.broker.extensions.record_files.readers import read_lines
-from millstream.broker.extensions.record_files.templates import Block
+from millstream.broker.record_files.readers import read_lines
+from millstream.broker.record_files.templates import Block
 from millstream.broker.tools.cli.cluster.screen import PlainScreen
 from millstream.broker.tools.cli.cluster.state import ClusterState
 from millstream.broker.tools.cli.options import parse_partitions, parse_settings, parse_time_ms

@@ -1,0 +1,206 @@
+"""Opens a file of records, and chooses its reader once: by the options, else by the suffix, else by the first line.
+
+The readers are in json_documents.py, csv_rows.py and lines.py. Input without a `Layout` is plain lines.
+
+No choice depends on the parts in which the input arrives. Values are bytes, so their encoding does not matter. Only
+input that begins with a byte order mark is changed: the mark is removed, and UTF-16 becomes UTF-8.
+"""
+
+from __future__ import annotations
+
+import codecs
+import os
+import re
+import select
+import sys
+from collections.abc import Callable, Iterator
+from functools import cache
+from itertools import chain
+
+from millstream.broker.client.errors import ClientError, InvalidArgument
+from millstream.broker.platform.real_time import monotonic_s
+from millstream.broker.record_files.csv_rows import CsvRows
+from millstream.broker.record_files.json_documents import DOCUMENT_BYTES_MAX, JsonDocuments, json_end
+from millstream.broker.record_files.lines import (
+    BLANK,
+    BLOCK_LINES_MAX,
+    USUAL_LINE_BYTES_MAX,
+    Chunks,
+    Content,
+    Layout,
+    LineLimit,
+    Lines,
+    WrongFormat,
+    plain_lines,
+    without_blanks,
+)
+from millstream.broker.text.printing import marked_encoding
+
+CHUNK_BYTES = 256 * 1024
+# How long a pipe gets to fill a chunk. This is the default linger.ms of Kafka's producers.
+LINGER_S = 0.005
+# Patterns for the first bytes of formats that are refused, because their lines would be meaningless records.
+_NO_TEXT = {
+    rb"\x1f\x8b\x08": "compressed with gzip: unpack it first, as with zcat",
+    rb"\x28\xb5\x2f\xfd": "compressed with zstd: unpack it first, as with zstdcat",
+    rb"BZh[1-9]1AY&SY": "compressed with bzip2: unpack it first, as with bzcat",
+    rb"\xfd7zXZ\x00": "compressed with xz: unpack it first, as with xzcat",
+    rb"\x04\x22\x4d\x18": "compressed with lz4: unpack it first, as with lz4cat",
+    rb"PK\x03\x04|\xd0\xcf\x11\xe0": "a spreadsheet or ZIP archive: save it as text first",
+    rb"PAR1\x15|Obj\x01[\x01-\x1f]": "a file of Parquet or Avro: convert it to lines of JSON first",
+    rb"\x00?([\t\n\r -~]\x00){4}": "UTF-16 without a byte order mark: save it as UTF-8",
+}
+_NO_TEXT_BYTES = 10
+
+
+def read_lines(
+    file: str | None,
+    layout: Layout | None,
+    limit: Callable[[], LineLimit] = LineLimit,
+    before_wait: Callable[[], None] = lambda: None,
+) -> Iterator[Lines]:
+    """Read a file or standard input. Yields records as soon as they are complete.
+
+    `limit` is called at the first line that is unusually long, and `before_wait` whenever a pipe is slow.
+    Raises InvalidLine, or ClientError if the file cannot be read."""
+    return _read(_parts(file, before_wait), file, layout, cache(limit))
+
+
+def lines_of(content: bytes, file: str, layout: Layout | None) -> Iterator[Lines]:
+    """`read_lines` for a file whose content is in memory."""
+    return _read(_parts_of(content), file, layout, LineLimit)
+
+
+def _read(
+    parts: Iterator[bytes], file: str | None, layout: Layout | None, limit: Callable[[], LineLimit]
+) -> Iterator[Lines]:
+    head, chunks = _peek(((each, len(each)) for each in parts), _shows_encoding)
+    if (encoding := marked_encoding(head)) != "utf-8":
+        chunks = _as_utf8(chunks, encoding, "strict" if layout else "replace")
+        layout = layout and layout._replace(is_trial=False)
+    elif head.startswith(codecs.BOM_UTF8):
+        chunks = ((data[len(codecs.BOM_UTF8) :] if not at else data, size) for at, (data, size) in enumerate(chunks))
+    try:
+        yield from _chosen(head, chunks, file, layout, limit) if layout else plain_lines(chunks, limit)
+    except WrongFormat as error:
+        assert layout is not None
+        raise WrongFormat(error.number, f"{error}. If each line is meant as a record, {layout.escape}") from None
+
+
+def _chosen(
+    head: bytes, chunks: Chunks, file: str | None, layout: Layout, limit: Callable[[], LineLimit]
+) -> Iterator[Lines]:
+    for beginning, kind in _NO_TEXT.items():
+        if re.match(beginning, head):
+            raise WrongFormat(1, f"the input is {kind}")
+    if layout.content is Content.LINES:
+        return plain_lines(chunks, limit)
+    suffix, first = os.path.splitext(file or "")[1].lower(), b""
+    is_table, is_json = suffix in (".csv", ".tsv"), layout.content is Content.WHOLE_RECORDS
+    if layout.content is Content.VALUES and not is_table and not (is_json := suffix in (".json", ".jsonl", ".ndjson")):
+        skipped = b"" if layout.keeps_blank else BLANK
+        head, chunks = _peek(chunks, lambda head: _opens_json(head.lstrip(skipped)) is not None)
+        is_json, first = bool(_opens_json(head.lstrip(skipped))), head.lstrip(skipped).partition(b"\n")[0].strip()
+    if is_json:
+        return JsonDocuments(layout, suffix).read(plain_lines(chunks, lambda: LineLimit(DOCUMENT_BYTES_MAX)))
+    head, chunks = _peek(chunks, lambda head: file is None or b"\n" in head)
+    if file is not None and b"\n" not in head and b"\r" in head.rstrip(b"\r"):
+        raise WrongFormat(1, "all lines end with a carriage return: convert the file with tr '\\r' '\\n'")
+    if layout.is_trial and not is_table:
+        return iter(())
+    blocks = CsvRows(suffix).read(plain_lines(chunks, limit, b"")) if is_table else plain_lines(chunks, limit)
+    if file is None or layout.keeps_blank:
+        return blocks
+    return without_blanks(
+        blocks, file, layout, is_json=first.startswith((b"[", b"{")) and json_end(first) == len(first)
+    )
+
+
+def _opens_json(head: bytes) -> bool | None:
+    """Whether the first line is unfinished JSON that the next one continues. None if more input is needed."""
+    line, newline, rest = (each.strip(b" \t\r") for each in head.partition(b"\n"))
+    if not line.startswith((b"[", b"{")) or json_end(line) >= 0:
+        return False if newline else None
+    if not rest.strip():
+        return None
+    return line.endswith((b"[", b"{", b",")) or rest.lstrip().startswith((b",", b"]", b"}"))
+
+
+def _peek(chunks: Chunks, is_enough: Callable[[bytes], bool]) -> tuple[bytes, Chunks]:
+    """The beginning of the input, and all its chunks. The first of them includes that beginning."""
+    head, size = b"", 0
+    while not is_enough(head) and len(head) < USUAL_LINE_BYTES_MAX and (chunk := next(chunks, None)):
+        head, size = head + chunk[0], size + chunk[1]
+    return head[:USUAL_LINE_BYTES_MAX], chain([(head, size)] if size else [], chunks)
+
+
+def _shows_encoding(head: bytes) -> bool:
+    return len(head) >= _NO_TEXT_BYTES or (b"\n" in head and b"\0" not in head[:4])
+
+
+def _as_utf8(chunks: Chunks, encoding: str, errors: str) -> Chunks:
+    decoder, number = codecs.getincrementaldecoder(encoding)(errors), 1
+    for data, size in chain(chunks, [(b"", 0)] if errors == "strict" else []):
+        state = decoder.getstate()
+        try:
+            text = decoder.decode(data, final=not size)
+        except UnicodeDecodeError:
+            decoder.setstate(state)
+            decoder.errors = "replace"
+            text = decoder.decode(data, final=not size).partition("\N{REPLACEMENT CHARACTER}")[0]
+            yield text.encode(), size
+            reason = f"it has damaged characters of {encoding.upper()}: save it as UTF-8"
+            raise WrongFormat(number + text.count("\n"), reason) from None
+        number += text.count("\n")
+        yield text.encode("utf-8", "replace"), size
+
+
+def _parts(file: str | None, before_wait: Callable[[], None]) -> Iterator[bytes]:
+    try:
+        if file is not None and os.path.isdir(file):
+            raise InvalidArgument(f"cannot read {file}: it is a directory")
+        descriptor = sys.stdin.fileno() if file is None else os.open(file, os.O_RDONLY)
+    except OSError as error:
+        raise InvalidArgument(f"cannot read {file}: {error.strerror}") from None
+    try:
+        yield from _gathered(descriptor, before_wait)
+    except OSError as error:  # for example a directory, which can be opened but not read
+        raise ClientError(f"cannot read {file or 'standard input'}: {error.strerror}") from None
+    finally:
+        if file is not None:
+            os.close(descriptor)
+
+
+def _gathered(descriptor: int, before_wait: Callable[[], None]) -> Iterator[bytes]:
+    """A regular file is always ready, so each read fills a chunk. A pipe gives only small parts."""
+    parts: list[bytes] = []
+    size, deadline_s = 0, None
+    poller = select.poll()
+    poller.register(descriptor, select.POLLIN)
+    while True:
+        events = () if deadline_s is None else poller.poll(max(0.0, deadline_s - monotonic_s()) * 1000)
+        # macOS cannot poll a terminal, and reports POLLNVAL.
+        is_slow = deadline_s is not None and all(each & select.POLLNVAL for _, each in events)
+        if not is_slow:
+            if not (data := os.read(descriptor, CHUNK_BYTES - size)):
+                break
+            parts.append(data)
+            size, deadline_s = size + len(data), deadline_s or monotonic_s() + LINGER_S
+        if size == CHUNK_BYTES or (is_slow and size):
+            yield b"".join(parts)
+            parts, size, deadline_s = [], 0, monotonic_s() + LINGER_S
+        if is_slow:
+            before_wait()
+            deadline_s = None
+    if size:
+        yield b"".join(parts)
+
+
+def _parts_of(content: bytes) -> Iterator[bytes]:
+    start = 0
+    while start < len(content):
+        size = CHUNK_BYTES
+        while content.count(b"\n", start, start + size) > BLOCK_LINES_MAX:
+            size //= 2
+        yield content[start : start + size]
+        start += size

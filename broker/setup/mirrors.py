@@ -1,0 +1,46 @@
+"""The plan for mirrors. A node compares their settings, because it never shows their passwords."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from functools import partial
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.mirrors import Declared, DeclareMirror, send_command
+from millstream.broker.operations.mirror_settings import DEFINITIONS, is_secret
+from millstream.broker.setup.description import Mirror, SetupError
+from millstream.broker.setup.plan import Change, Plan, refused_at
+from millstream.protocol.api_keys import PrivateApiKey
+
+_ADDRESS, _DIRECTION = "bootstrap.servers", "mirror.direction"
+
+
+def plan_mirrors(plan: Plan, client: Client, mirrors: Mapping[str, Mirror], *, checks_now: bool) -> None:
+    """`checks_now`: see `DeclareMirror`."""
+    for name, mirror in mirrors.items():
+        if PrivateApiKey.MIRRORS not in client.any().api_versions:
+            raise SetupError(mirror.place, "only Millstream runs mirrors: apply this entry to the Millstream cluster")
+        with refused_at(mirror.place):
+            found = send_command(client, DeclareMirror(name, mirror.texts, checks_now, dry_run=True), Declared)
+        if found.conflict:
+            plan.conflicts.append(f"{mirror.place}: mirror {name} stays as it is: {found.conflict}")
+        elif found.changed:
+            detail = ", ".join(_described(mirror.texts, found.changed))
+            change = Change("create" if found.is_new else "alter", "mirror", name, detail)
+            plan.add(change, partial(_declare, client, mirror, checks_now, plan.warnings))
+
+
+def _declare(client: Client, mirror: Mirror, checks_now: bool, warnings: list[str]) -> bool:
+    with refused_at(mirror.place):
+        made = send_command(client, DeclareMirror(mirror.name, mirror.texts, checks_now), Declared)
+    warnings += [f"mirror {mirror.name}: {each}" for each in made.warnings]
+    return bool(made.changed)
+
+
+def _described(texts: Mapping[str, str], keys: Iterable[str]) -> Iterable[str]:
+    """Settings of the connection have no value here: it may be a password or a certificate."""
+    for key in keys:
+        if key == _ADDRESS:
+            yield f"{'to' if texts.get(_DIRECTION) == 'out' else 'from'} {texts[key]}"
+        elif key != _DIRECTION:
+            yield f"{key}={texts[key]}" if key in DEFINITIONS and not is_secret(key) else key

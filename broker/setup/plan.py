@@ -1,0 +1,92 @@
+"""The differences between a set-up and a cluster, and the steps that remove them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+from millstream.broker.setup.description import Place, SetupError
+from millstream.protocol import ErrorCode, KafkaError
+
+# The errors that mean a mistake in the set-up file. Other errors come from the broker's state or missing permissions.
+_MISTAKES = frozenset(
+    {
+        ErrorCode.INVALID_CONFIG,
+        ErrorCode.INVALID_GROUP_ID,
+        ErrorCode.INVALID_PARTITIONS,
+        ErrorCode.INVALID_REPLICATION_FACTOR,
+        ErrorCode.INVALID_REQUEST,
+        ErrorCode.INVALID_TOPIC_EXCEPTION,
+        ErrorCode.POLICY_VIOLATION,
+        ErrorCode.SECURITY_DISABLED,
+    }
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """One change to a cluster.
+
+    `action` is create, alter, write or delete. `kind` is topic, group, schema, records, mirror, quota, user or acl."""
+
+    action: str
+    kind: str
+    name: str
+    detail: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.action} {self.kind} {self.name}" + (f": {self.detail}" if self.detail else "")
+
+
+@dataclass(slots=True)
+class Outcome:
+    """The result of planning or applying a set-up.
+
+    `conflicts` name what the file asks for and no change can reach, such as fewer partitions.
+
+    `notes` are for people, and mean no failure: for example that a password could not be compared.
+    `warnings` are notes that need attention."""
+
+    changes: list[Change] = field(default_factory=list)
+    conflicts: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """A change, and the function that makes it.
+
+    `make` returns False if another node or command that applies the set-up has made the change first. It returns True
+    or None if it has made the change itself. A step that is no known difference is made once, and is not reported."""
+
+    change: Change
+    make: Callable[[], bool | None]
+    is_difference: bool = True
+
+
+@dataclass(slots=True)
+class Plan:
+    """The steps that apply a set-up. Making a plan changes nothing."""
+
+    steps: list[Step] = field(default_factory=list)
+    # The partitions that each topic has at least after the steps.
+    partition_counts: dict[str, int] = field(default_factory=dict)
+    conflicts: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+
+    def add(self, change: Change, make: Callable[[], bool | None]) -> None:
+        self.steps.append(Step(change, make))
+
+
+@contextmanager
+def refused_at(place: Place) -> Iterator[None]:
+    """If the broker refuses a request because of what it asks for, raise a SetupError for this place."""
+    try:
+        yield
+    except KafkaError as error:
+        if error.code not in _MISTAKES:
+            raise
+        raise SetupError(place, error.message or error.code.name, code=error.code) from None

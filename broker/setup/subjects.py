@@ -1,0 +1,208 @@
+"""The plan for schemas. A schema counts as registered if any version of its subject has it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from typing import Any
+from urllib.parse import quote
+
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.registry import RegistryClient, RegistryRefused
+from millstream.broker.client.schema_checks import find_conflict
+from millstream.broker.record_files.formats import InputFormat
+from millstream.broker.record_files.parsing import Encoders
+from millstream.broker.schemas.errors import RegistryError
+from millstream.broker.schemas.json_schema.engine import JsonEngine
+from millstream.broker.schemas.parsing import check_text, supported_types
+from millstream.broker.schemas.refusals import explained
+from millstream.broker.schemas.subjects import context_of
+from millstream.broker.schemas.values.encoding import Encoder
+from millstream.broker.schemas.values.registry_lookups import asking, result_of
+from millstream.broker.schemas.values.schemas import ValueSchema, find_references
+from millstream.broker.setup.description import RecordsFile, SetupError, Subject, suggestion
+from millstream.broker.setup.plan import Change, Plan
+
+# The placeholder id with which records are encoded for checking while their schema is not registered yet.
+NO_ID = 0
+REASON_CHARACTERS_MAX = 500
+# The prefixes of the registry's error codes that mean an incompatible (409) or invalid (422) schema.
+_REFUSALS = ("409", "422")
+
+
+class Subjects:
+    """The schemas of a set-up, and the registry that they belong in."""
+
+    def __init__(self, subjects: Mapping[str, Subject], registry: RegistryClient | None) -> None:
+        """Raises SetupError if there are schemas, but no registry."""
+        if subjects and registry is None:
+            raise SetupError(
+                next(iter(subjects.values())).place,
+                "schemas need a schema registry: start the cluster with schema.registry.enable=true",
+            )
+        self._subjects = subjects
+        self._registry = registry
+        # The id and version of each subject that is registered as the file has it.
+        self._registered: dict[str, Mapping[str, Any]] = {}
+
+    def plan(self, plan: Plan) -> None:
+        for subject in self._subjects.values():
+            is_level_new = self._plan_level(plan, subject)
+            if self._find(subject):
+                continue
+            self._check_text(subject)
+            is_new = self._latest(subject.name) is None
+            # Skip the compatibility check if the plan changes an existing subject's level, or a referenced schema is
+            # not registered yet. The registry could not answer correctly.
+            if (request := self._request(subject)) is not None and (is_new or not is_level_new):
+                self._check_compatibility(subject, request)
+            detail = subject.type.lower() if is_new else "new version"
+            change = Change("create" if is_new else "alter", "schema", subject.name, detail)
+            plan.add(change, partial(self._register, subject))
+
+    def first_versions(self) -> set[str]:
+        """The subjects whose version 1 is the file's schema, and refers only to other such subjects."""
+        names: set[str] = set()
+        for name, subject in self._subjects.items():
+            if names.issuperset(subject.references.values()) and self._find(subject):
+                found = self._registered[name]
+                if (found["subject"], found["version"]) == (name, 1):
+                    names.add(name)
+        return names
+
+    def id_of(self, name: str) -> int | None:
+        """The id of a subject's schema.
+
+        None if the file has no such subject, and NO_ID if its schema is not registered yet."""
+        if name not in self._subjects:
+            return None
+        return int(self._registered[name]["id"]) if name in self._registered else NO_ID
+
+    def encoders(self, topic: str, file: RecordsFile) -> Encoders:
+        """Write the records of one file with the set-up's schemas for the subjects TOPIC-key and TOPIC-value."""
+        engine, avro_json = JsonEngine(), file.format is InputFormat.AVRO_JSON
+        if avro_json and f"{topic}-value" not in self._subjects:
+            raise SetupError(file.place, f"the format avro-json needs the subject {topic}-value in `schemas`")
+        return Encoders(*[self._encoder(f"{topic}-{side}", engine, avro_json=avro_json) for side in ("key", "value")])
+
+    def _encoder(self, name: str, engine: JsonEngine, *, avro_json: bool) -> Encoder | None:
+        number = self.id_of(name)
+        if number is None:
+            return None
+        subject = self._subjects[name]
+        try:
+            schema = ValueSchema(number, None, subject.type, subject.text, self._referred_texts(subject))
+            return Encoder(schema, engine=engine, avro_json=avro_json)
+        except ValueError as error:
+            raise SetupError(subject.place, str(error)) from None
+
+    def _plan_level(self, plan: Plan, subject: Subject) -> bool:
+        path = f"/config/{_quoted(subject.name)}"
+        if subject.compatibility is None:
+            return False
+        present = (self._ask(subject, "GET", path) or {}).get("compatibilityLevel")
+        if present == subject.compatibility:
+            return False
+        detail = f"compatibility={subject.compatibility.lower()}" + (f" (was {present.lower()})" if present else "")
+        set_level = partial(self._ask, subject, "PUT", path, {"compatibility": subject.compatibility})
+        plan.add(Change("alter", "schema", subject.name, detail), set_level)
+        return True
+
+    def _find(self, subject: Subject) -> bool:
+        if subject.name not in self._registered and (request := self._request(subject)) is not None:
+            found = self._ask(subject, "POST", f"/subjects/{_quoted(subject.name)}", request)
+            if found is not None and not self._is_namesake(subject, found):
+                self._registered[subject.name] = found
+        return subject.name in self._registered
+
+    def _is_namesake(self, subject: Subject, found: Mapping[str, Any]) -> bool:
+        """Whether a look-up has answered with a subject of another context, whose ids mean other schemas here."""
+        if context_of(found.get("subject", subject.name)) == context_of(subject.name):
+            return False
+        return not (self._ask(subject, "GET", f"/config/{_quoted(subject.name)}") or {}).get("alias")
+
+    def _request(self, subject: Subject) -> dict[str, Any] | None:
+        """The body of the request that registers a schema.
+
+        None if it refers to a schema of the file that is not registered yet."""
+        references = []
+        for name, referred in subject.references.items():
+            found = self._registered.get(referred) if referred in self._subjects else self._other(subject, referred)
+            if found is None:
+                return None
+            references.append({"name": name, "subject": referred, "version": found["version"]})
+        return {"schema": subject.text, "schemaType": subject.type, "references": references}
+
+    def _other(self, subject: Subject, referred: str) -> Any:
+        """The latest version of a subject that the file refers to, but does not have."""
+        found = self._latest(referred)
+        if found is None:
+            hint = suggestion(referred, self._subjects)
+            raise SetupError(subject.place, f"neither the file nor the registry has the subject {referred}{hint}")
+        return found
+
+    def _latest(self, name: str) -> Any:
+        assert self._registry is not None
+        return self._registry.get(f"/subjects/{_quoted(name)}/versions/latest")
+
+    def _check_text(self, subject: Subject) -> None:
+        """Check a schema without the registry.
+
+        This finds mistakes early: the registry cannot check a schema until the schemas that it refers to are
+        registered."""
+        if subject.type in supported_types():
+            try:
+                check_text(subject.type, subject.text, tuple(self._referred_texts(subject).items()))
+            except RegistryError as error:
+                raise SetupError(subject.place, f"schema {subject.name}: {error}") from None
+
+    def _referred_texts(self, subject: Subject) -> dict[str, str]:
+        """The texts of direct and indirect references by name. Each one comes after those that it refers to."""
+        assert self._registry is not None
+        names = {subject.name}
+        for each in reversed(list(self._subjects.values())):
+            if each.name in names:
+                names.update(each.references.values())
+        texts: dict[str, str] = {}
+        for each in self._subjects.values():
+            for name, referred in each.references.items() if each.name in names else ():
+                if referred in self._subjects:
+                    texts[name] = self._subjects[referred].text
+                else:
+                    found = self._other(each, referred)
+                    texts |= {**result_of(find_references(found, asking(self._registry))), name: found["schema"]}
+        return texts
+
+    def _check_compatibility(self, subject: Subject, request: Mapping[str, Any]) -> None:
+        assert self._registry is not None
+        with _as_mistake(subject):
+            conflict = find_conflict(self._registry, subject.name, request)
+        if conflict is not None:
+            sentences = explained(self._registry, subject.name, request, conflict)
+            reason = ". ".join(sentences) or "it is not compatible with an earlier version"
+            raise SetupError(subject.place, f"the registry refuses {subject.name}: {reason[:REASON_CHARACTERS_MAX]}")
+
+    def _register(self, subject: Subject) -> None:
+        self._ask(subject, "POST", f"/subjects/{_quoted(subject.name)}/versions", self._request(subject))
+        if not self._find(subject):
+            raise ClientError(f"the schema registry accepted the schema of {subject.name}, but does not show it")
+
+    def _ask(self, subject: Subject, method: str, path: str, body: Any = None) -> Any:
+        assert self._registry is not None
+        with _as_mistake(subject):
+            return self._registry.ask(method, path, body)
+
+
+@contextmanager
+def _as_mistake(subject: Subject) -> Iterator[None]:
+    try:
+        yield
+    except RegistryRefused as error:
+        if not str(error.code).startswith(_REFUSALS):
+            raise
+        raise SetupError(subject.place, f"schema {subject.name}: {str(error)[:REASON_CHARACTERS_MAX]}") from None
+
+
+def _quoted(subject: str) -> str:
+    return quote(subject, safe="")

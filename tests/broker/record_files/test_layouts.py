@@ -1,0 +1,125 @@
+"""Random records are read back from each layout, whatever the pieces in which the input arrives."""
+
+import csv
+import io
+import json
+import random
+from itertools import pairwise
+
+import pytest
+
+from millstream.broker.record_files.lines import Content, InvalidLine, Layout, LineLimit
+from millstream.broker.record_files.readers import _read
+
+SEEDS = range(40)
+SIGNS = [*"\"\\,;\t\n {}[]:'", "word", "Zoë", "茶", "😀", "7"]
+
+
+def text_of(rng):
+    return "".join(rng.choices(SIGNS, k=rng.randrange(6)))
+
+
+def value_of(rng, depth):
+    kinds = [text_of(rng), rng.randrange(-999, 999), rng.random() * 1e-9, None, True, float("inf")]
+    if depth:
+        kinds += [[value_of(rng, depth - 1) for _ in range(rng.randrange(3))], object_of(rng, depth - 1)]
+    return rng.choice(kinds)
+
+
+def object_of(rng, depth=2):
+    return {f"n{text_of(rng)}": value_of(rng, depth) for _ in range(rng.randrange(1, 4))}
+
+
+def dumped(value, indent=None):
+    return json.dumps(value, indent=indent, ensure_ascii=False)
+
+
+def saved(rng, text):
+    return text.encode(rng.choice(["utf-8", "utf-8", "utf-8-sig", "utf-16", "utf-32"]))
+
+
+def outcome(pieces, name, content):
+    """The numbers and texts of the records, and then the refusal, if there is one."""
+    found = []
+    try:
+        for lines in _read(iter(pieces), name, Layout("", lambda warning: None, content), LineLimit):
+            found += zip(lines.numbers, lines.texts, strict=True)
+    except InvalidLine as error:
+        found.append((error.number, str(error)))
+    return found
+
+
+def read_in_pieces(rng, data, name, content=Content.VALUES):
+    whole = outcome([data] if data else [], name, content)
+    for count in (2, 20, len(data)):
+        cuts = sorted({0, len(data), *rng.sample(range(len(data)), min(count, len(data)))})
+        assert outcome([data[start:end] for start, end in pairwise(cuts)], name, content) == whole, (data, cuts)
+    return whole
+
+
+JSON_LAYOUTS = {
+    "lines": (lambda values: "\n".join(map(dumped, values)), ["a.jsonl", "a.json", "a.txt", None]),
+    "blank lines": (lambda values: "\n\n".join(map(dumped, values)) + "\n\n", ["a.ndjson", "a.txt"]),
+    "no separator": (lambda values: "".join(map(dumped, values)), ["a.json", "a.jsonl"]),
+    "indented": (lambda values: "\n".join(dumped(each, 2) for each in values), ["a.json", "a.txt", None]),
+    "mixed": (lambda values: " ".join(dumped(each, n % 2 or None) for n, each in enumerate(values)), ["a.json"]),
+    "comments": (lambda values: "".join(f"/* {{\n */ {dumped(each, 1)} // [\n" for each in values), ["a.json"]),
+    "list": (dumped, ["a.json"]),
+    "indented list": (lambda values: dumped(values, "\t") + "\n", ["a.json", "a.log", None]),
+    "leading commas": (lambda values: "[" + "\n,".join(map(dumped, values)) + "\n]", ["a.json", None]),
+}
+
+
+@pytest.mark.parametrize("layout", JSON_LAYOUTS)
+def test_documents_are_read_back(layout):
+    write, names = JSON_LAYOUTS[layout]
+    for rng in map(random.Random, SEEDS):
+        values = [object_of(rng) for _ in range(rng.randrange(1, 6))]
+        data = saved(rng, write(values).replace("\n", rng.choice(["\n", "\r\n"])))
+
+        for name, content in ((rng.choice(names), Content.VALUES), (None, Content.WHOLE_RECORDS)):
+            numbers, texts = zip(*read_in_pieces(rng, data, name, content), strict=True)
+
+            assert list(map(json.loads, texts)) == values
+            assert list(numbers) == sorted(set(numbers))
+
+
+def with_doubled_quotes(cells, delimiter):
+    csv.writer(text := io.StringIO(), delimiter=delimiter).writerow(cells)
+    return text.getvalue().removesuffix("\r\n")
+
+
+def with_backslashes(cells, delimiter):
+    return delimiter.join('"' + each.replace("\\", "\\\\").replace('"', '\\"') + '"' for each in cells)
+
+
+@pytest.mark.parametrize("write", [with_doubled_quotes, with_backslashes])
+@pytest.mark.parametrize(("name", "delimiter"), [("a.csv", ","), ("a.csv", ";"), ("a.tsv", "\t")])
+def test_rows_are_read_back(write, name, delimiter):
+    for rng in map(random.Random, SEEDS):
+        rows = [write([str(number), text_of(rng), text_of(rng)], delimiter) for number in range(8)]
+
+        found = read_in_pieces(rng, saved(rng, rng.choice(["\n", "\r\n"]).join(rows)), name)
+
+        assert [text for _, text in found] == [each.encode() for each in rows]
+
+
+@pytest.mark.parametrize("name", ["a.log", None])
+def test_lines_are_read_back(name):
+    for rng in map(random.Random, SEEDS):
+        lines = f"INFO {text_of(rng)}\n{dumped(object_of(rng), 2)}\n\n{text_of(rng)}.".split("\n")
+
+        found = read_in_pieces(rng, saved(rng, rng.choice(["\n", "\r\n"]).join(lines)), name)
+
+        assert found == list(enumerate(map(str.encode, lines), 1))
+
+
+@pytest.mark.parametrize("name", ["a.json", "a.jsonl", "a.csv", "a.tsv", "a.txt", None])
+def test_damaged_input_has_one_outcome(name):
+    for rng in map(random.Random, SEEDS):
+        write, _ = rng.choice(list(JSON_LAYOUTS.values()))
+        text = write([object_of(rng, 1) for _ in range(3)])
+        start = rng.randrange(len(text))
+        text = text[:start] + rng.choice([*SIGNS, "\r", "\x1a"]) + text[start + rng.choice([0, 1, 999]) :]
+
+        assert read_in_pieces(rng, saved(rng, text), name)
