@@ -31,6 +31,7 @@ class CsvRows:
         self._table = _TSV if suffix == ".tsv" else _CSV
         self._lines: list[bytes] = []
         self._is_last = False
+        self._first_tabs = -1  # how many tabs the first line has
         csv.field_size_limit(max(LINE_BYTES_MAX, csv.field_size_limit()))
 
     def read(self, blocks: Iterator[Lines]) -> Iterator[Lines]:
@@ -39,6 +40,8 @@ class CsvRows:
         for block in chain(blocks, [Lines((), (), 0)]):
             lines += block.texts
             self._is_last = not block.texts
+            if lines and not count:
+                self._first_tabs = lines[0].count(b"\t")
             starts = list(range(len(lines) + 1)) if self._are_rows() else [0]
             length = 1
             with suppress(EOFError):
@@ -75,10 +78,12 @@ class CsvRows:
             return doubled if length and '"' not in unquoted else escaped
         # Writers that never quote leave quotation marks in cells, as in "Big" nail. Databases write TSV like that.
         line, *others = self._lines[start : start + (doubled or escaped or 2)]
-        if self._table is _TSV and all(each.count(b"\t") == line.count(b"\t") for each in others if each.strip()):
-            parts = b"".join([line, *others]).split(b'"')
-            if not (doubled or escaped) or (len(parts) == 3 and b"\t" in parts[1]):
-                return 1
+        parts, tabs = b"".join([line, *others]).split(b'"'), {each.count(b"\t") for each in (line, *others)}
+        encloses_rows = len(parts) == 3 and b"\t" in parts[1] and tabs == {self._first_tabs}
+        if self._table is _TSV and (
+            encloses_rows if doubled or escaped else len(tabs) == 1 or not b"".join(others).strip()
+        ):
+            return 1
         is_closed = len(list(csv.reader([self._outline(line), ""]))) == 2
         return doubled or escaped or int(is_closed or _ESCAPED.sub(b"", line).count(b'"') % 2 == 0)
 

@@ -225,6 +225,7 @@ def test_one_warning_names_the_blank_lines_that_a_text_file_loses(saved, text, f
         ("r.csv", ['1,"Big" nail', '2,{"a":"b,"}', "3,c"]),
         ("r.csv", [f'1,"{"a" * 200_000}\nb"', "2,c"]),
         ("r.tsv", ['1\t"a\nb"\tc', "2\td\te"]),
+        ("r.tsv", ["a\tb\tc", '1\t"x\n\t\ny"\tz']),
         ("r.tsv", ['1\t"big', '2\tnail 5"']),
         ("r.tsv", ['1\t"big', '2\t5" nail']),
         ("r.tsv", ['1\t"big', "2\tnail", '3\tHe said, "no']),
