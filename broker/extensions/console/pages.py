@@ -66,7 +66,12 @@ from millstream.broker.extensions.console.schemas.schemas_page import schemas_pa
 from millstream.broker.extensions.console.schemas.subject_page import subject_page, subject_versions
 from millstream.broker.extensions.console.search import search, search_page
 from millstream.broker.extensions.console.topics.duplicates import Duplicates
-from millstream.broker.extensions.console.topics.record_deletion import DeletionView, deletion_page, preview_deletion
+from millstream.broker.extensions.console.topics.record_deletion import (
+    DeletionView,
+    deletion_page,
+    preview_deletion,
+    refused_deletion_page,
+)
 from millstream.broker.extensions.console.topics.topic_pages import topic_groups_page, topic_page, topics_page
 from millstream.broker.extensions.console.transactions import transaction_list, transactions_page
 from millstream.broker.metadata import TopicImage
@@ -169,9 +174,7 @@ class Pages:
                 readers = await self.groups.of_topic(visitor, self.topic_image(name, visitor).name)
                 return Found([readers], partial(topic_groups_page, name, readers))
             case ["topics", name, "deletion"]:
-                topic = self.topic_image(name, visitor)
-                deletion = await preview_deletion(visitor, topic, query)
-                return Found([DeletionView.of(deletion, name)], partial(deletion_page, deletion, topic))
+                return await _deletion(self.topic_image(name, visitor), query, visitor)
         return None
 
     async def _of_groups(self, path: Sequence[str], query: Parameters, visitor: Visitor) -> Found | None:
@@ -298,15 +301,28 @@ class Pages:
         try:
             preview = await preview_reset(visitor, group, query)
         except HttpError as error:
-            if error.status is not HTTPStatus.BAD_REQUEST:
-                raise
-            return Found([], partial(refused, str(error)), error)
+            return _to_correct(error, refused)
         if reason := unused_field(query, "to", query["to"], TARGETS):
             # The user filled in a time or offset that the chosen target ignores. A browser gets the form again, so that
             # the user corrects it. A script may always send all fields, so JSON gets the plan with a note.
             preview.notes.append(as_sentence(reason))
             return Found([preview.view()], partial(refused, reason))
         return Found([preview.view()], partial(reset_page, preview, group, query))
+
+
+async def _deletion(topic: TopicImage, query: Parameters, visitor: Visitor) -> Found:
+    try:
+        plan = await preview_deletion(visitor, topic, query)
+    except HttpError as error:
+        return _to_correct(error, partial(refused_deletion_page, topic, query))
+    return Found([DeletionView.of(plan, topic.name)], partial(deletion_page, plan, topic))
+
+
+def _to_correct(error: HttpError, form_page: Callable[[str], Html]) -> Found:
+    """The page with the form and the reason, if the input was wrong. Raises other errors."""
+    if error.status is not HTTPStatus.BAD_REQUEST:
+        raise error
+    return Found([], partial(form_page, str(error)), error)
 
 
 async def _of_services(path: Sequence[str], query: Parameters, visitor: Visitor) -> Found | None:

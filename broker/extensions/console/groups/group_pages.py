@@ -37,7 +37,6 @@ from millstream.broker.extensions.console.rendering.layout import (
     fact_list,
     filter_form,
     folded_change,
-    form_page,
     found_line,
     item_page,
     labelled,
@@ -48,6 +47,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     number_field,
     preview_form,
     problems,
+    refused_page,
     select,
     table,
     titled,
@@ -230,10 +230,8 @@ def _reset_form(group: GroupView, typed: Mapping[str, str]) -> Html:
 
 
 def refused_reset_page(group: GroupView, typed: Mapping[str, str], reason: str) -> Html:
-    """The form again, with the values that were `typed`."""
-    title = f"Change the offsets of {group.group}"
-    content = element("section", element("h1", title), problems([as_sentence(reason)]), _reset_form(group, typed))
-    return form_page(title, content, address("groups", group.group))
+    back = address("groups", group.group)
+    return refused_page(f"Change the offsets of {group.group}", reason, _reset_form(group, typed), back)
 
 
 def reset_page(preview: ResetPreview, group: GroupView, typed: Mapping[str, str]) -> Html:

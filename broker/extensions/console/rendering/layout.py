@@ -138,6 +138,11 @@ def form_page(title: str, content: Html, back: str) -> Html:
     return page(title, link_up("Back", back), content, section=back.split("/")[1])
 
 
+def refused_page(title: str, reason: str, typed_form: Html, back: str) -> Html:
+    """The form of a refused preview again, so that the user can correct its values."""
+    return form_page(title, element("section", element("h1", title), problems([as_sentence(reason)]), typed_form), back)
+
+
 def link_up(text: str, target: str) -> Html:
     return element("p", element("a", text, href=target), class_="path")
 

@@ -34,11 +34,12 @@ from millstream.broker.extensions.console.parameters import (
 from millstream.broker.extensions.console.rendering.html import Html, address
 from millstream.broker.extensions.console.rendering.layout import (
     as_sentence,
-    folded_change,
     labelled,
     number,
     number_field,
+    partition_field,
     preview_form,
+    refused_page,
     select,
     table,
 )
@@ -161,16 +162,20 @@ def _planned(client: Client, offsets: Mapping[TopicPartition, int]) -> Deletion:
         raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
 
 
-def deletion_form(topic: str, partition_field: Html) -> Html:
-    """The form that deletes messages. Its button only shows a preview."""
-    content = preview_form(
+def deletion_form(topic: str, partitions: int, typed: Mapping[str, str]) -> Html:
+    choices = [(each.value, text) for each, text in CHOICES.items()]
+    return preview_form(
         address("topics", topic, "deletion"),
-        labelled("Messages", select("before", [(each.value, text) for each, text in CHOICES.items()], "")),
-        time_field("Time"),
-        labelled("Offset", number_field("offset")),
-        labelled("Partition", partition_field),
+        labelled("Messages", select("before", choices, typed.get("before", ""))),
+        time_field("Time", typed.get("time", "")),
+        labelled("Offset", number_field("offset", value=typed.get("offset"))),
+        labelled("Partition", partition_field(partitions, "All", typed.get("partition", ""))),
     )
-    return folded_change("Delete messages", content)
+
+
+def refused_deletion_page(topic: TopicImage, typed: Mapping[str, str], reason: str) -> Html:
+    form = deletion_form(topic.name, len(topic.partitions), typed)
+    return refused_page(f"Delete messages of {topic.name}", reason, form, address("topics", topic.name))
 
 
 def deletion_page(plan: Deletion, topic: TopicImage) -> Html:

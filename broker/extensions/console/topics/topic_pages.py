@@ -39,6 +39,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     fact_list,
     filter_form,
     folded,
+    folded_change,
     found_line,
     hidden_fields,
     item_page,
@@ -49,7 +50,6 @@ from millstream.broker.extensions.console.rendering.layout import (
     nothing,
     number,
     page,
-    partition_field,
     problems,
     scrollable,
     setting_texts,
@@ -216,7 +216,7 @@ def topic_page(view: TopicDetails, messages: Messages, query: MessageQuery, *, t
         _settings_section(view),
         _permissions_section(view.permissions),
         duplicate_form(row.name),
-        deletion_form(row.name, partition_field(row.partitions, "All")),
+        folded_change("Delete messages", deletion_form(row.name, row.partitions, {})),
         deletion(f"Delete {row.name}", address("topics", row.name, "delete")),
     )
 

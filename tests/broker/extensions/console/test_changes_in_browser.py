@@ -125,6 +125,19 @@ def test_refused_reset_keeps_its_values(node, console, tab, topic):
     tab.see("reads the messages of 2 offsets again")
 
 
+def test_refusal_is_scrolled_into_a_small_window(node, console, topic):
+    node.create(topic)
+    with closing(Tab(viewport={"width": 400, "height": 300})) as tab:
+        tab.open(f"{console.url}/topics/{topic}/send")
+        tab.choose("[name=key_format] >> nth=0", "hex")
+        tab.fill("[name=key]", "no digits")
+
+        tab.run("page.locator('main form').first().evaluate((form) => form.requestSubmit())")
+
+        tab.see("the key is not hexadecimal")
+        assert 0 <= tab.run("page.locator('.refusal').boundingBox()")["y"] < 300
+
+
 def test_open_page_of_transactions_follows_both_of_its_tables(node, console, tab, topic):
     node.create(topic)
     producer = node.begin(topic, "a")

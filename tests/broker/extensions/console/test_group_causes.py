@@ -9,9 +9,14 @@ from contextlib import closing
 import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
+from support.mirrors import connected
 from support.processes.confluent import DEADLINE_S, consumer, deliver, producer
+from support.processes.console_client import ConsoleClient, console_url
 from support.waiting import wait_until
 
+import millstream
+from millstream.broker.client.offsets import commit_offsets
+from millstream.broker.client.topics import create_topic
 from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
@@ -108,3 +113,22 @@ def test_member_that_keeps_leaving_is_noticed_while_the_group_is_stable(cluster,
         assert "max.poll.interval.ms" in text
         assert "Recent rebalances" in text
         assert " left" in text.partition("Recent rebalances")[2]
+
+
+@pytest.mark.exhaustive
+def test_page_names_the_causes_that_a_hanging_leader_does_not_hide():
+    # Without a majority of the controllers, the hanging node stays the leader of its partition.
+    settings = {"admin.port": 0, "offsets.topic.num.partitions": 2, "offsets.topic.replication.factor": 1}
+    with millstream.Cluster(nodes=2, settings=settings) as cluster, connected(cluster.bootstrap) as client:
+        console = ConsoleClient(console_url(cluster.directory / "node-1" / "node.log"))
+        create_topic(client, "orders", assignment=[[1], [2]])
+        deliver(producer(cluster.bootstrap), "orders", [{"value": b"paid", "partition": each} for each in (0, 1)])
+        for group in "ab":
+            commit_offsets(client, group, {("orders", 0): 0, ("orders", 1): 0})
+        [group] = [each["group"] for each in console.view("/groups")["groups"] if each["coordinator"] == 1]
+        cluster.pause(2)
+
+        shown = console.view(f"/groups/{group}")
+
+    assert [each["lag"] for each in shown["partitions"]] == [1, None]
+    assert [each["kind"] for each in shown["causes"]] == ["no_members"]

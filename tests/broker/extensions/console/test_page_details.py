@@ -41,6 +41,21 @@ def test_read_only_console_says_so_and_has_no_form_that_changes_something(tmp_pa
     assert "read-only" not in (page := site[1].page(previews[0])) and 'method="post"' in page
 
 
+@pytest.mark.parametrize("page", ["/topics/orders?", "/topics/orders/deletion?before=time&"])
+def test_mistyped_time_stays_in_its_form(site, page):
+    shown = site[1].page(f"{page}time=2027-13-45")
+
+    assert "Time must look like" in shown and 'name="time" autocomplete="off" value="2027-13-45"' in shown
+    assert site[1].refusal(f"{page}time=2027-13-45")[0] == 400
+
+
+def test_search_beside_one_message_is_not_limited_to_it(site):
+    shown = site[1].page("/topics/orders?partition=0&offset=0&count=1")
+
+    assert re.findall(r'<select name="(?:partition|count)">.*?value="(\w*)" selected', shown)[:2] == ["", "25"]
+    assert re.search(r'<input name="offset"[^>]* value=""', shown)
+
+
 @pytest.mark.parametrize("group", [".", "..", "!.."])
 def test_link_leads_to_a_group_whose_name_is_dots(site, group):
     node, console = site
