@@ -17,7 +17,7 @@ from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.extensions.admin.group_metrics import GroupLag, LagReader
 from millstream.broker.extensions.admin.share_lag import DESCRIBE_OFFSETS_VERSION, with_offsets
-from millstream.broker.extensions.console.gateway.nodes import TIMEOUT_S, ask_coordinators, require_listed
+from millstream.broker.extensions.console.gateway.nodes import ask_coordinators, require_listed
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.groups.group_members import HIDDEN, GroupMembers, MemberView, describe_groups
 from millstream.broker.extensions.console.groups.lag_history import LagHistory
@@ -286,7 +286,7 @@ async def group_causes(visitor: Visitor, group: GroupView, notes: list[str]) -> 
         return GroupCauses(find(client, described, positions, lagging), recent.rebalances, recent.timeouts)
 
     try:
-        return await run_operation(visitor, explain, TIMEOUT_S)
+        return await run_operation(visitor, explain, TIMEOUT_MS / 1000)
     except HttpError as error:
         notes.append(f"The causes of the lag are unknown: {error}.")
         return GroupCauses()
