@@ -19,6 +19,9 @@ from millstream.protocol import Request, Response
 from millstream.protocol.messages.fetch import FetchResponse
 from millstream.wal import StorageError
 
+# A node that hangs still accepts connections. Pages and scrapes cannot wait for it as long as replication does.
+HANDSHAKE_TIMEOUT_S = 3.0
+
 R = TypeVar("R", bound=Response)
 
 
@@ -30,7 +33,9 @@ def connect_to_any(services: Services) -> Connect:
 def _connect(services: Services, node_id: int, client_id: str) -> PeerConnection:
     if node_id == services.node_id:
         return OwnNode(services, internal_session(node_id))
-    return services.connect(node_id, client_id)
+    peer = services.connect(node_id, client_id)
+    peer.limit_handshakes(HANDSHAKE_TIMEOUT_S)
+    return peer
 
 
 class OwnNode(PeerConnection):
