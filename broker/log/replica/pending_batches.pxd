@@ -33,9 +33,6 @@ cdef class PendingBatches:
     @cython.locals(
         position=int64_t, end=int64_t, copy=bytes, at=int64_t, header=Fields, base_offset=object, timestamp=int64_t,
         length=int64_t, size=int64_t, epoch=int64_t, magic=int64_t, crc=int64_t, checksum=int64_t, _=int64_t,
-        attributes=int64_t, produced=list,
+        attributes=int64_t, last_positions=dict, needed=set, positions=list,
     )
     cpdef int64_t append_run(self, records, int64_t start, int64_t latest_epoch) except -1
-
-@cython.locals(counts=dict, positions=list, count=int64_t, attributes=int64_t)
-cdef list _remembered(list produced)

@@ -33,9 +33,6 @@ NOT_PLAIN = -1
 _NO_EPOCH = -2
 _UNKNOWN = -1
 
-# A batch with a producer id: (position, producer id, attributes).
-_Produced = tuple[int, int, int]
-
 
 class PendingBatches:
     """A part of `LogAppender`. `buffers` has the bytes of `count` batches, and `end_offset` is the log end offset."""
@@ -168,7 +165,9 @@ class PendingBatches:
         position, end, states = start, len(records), self._producers.states
         # Small batches are read from a copy, because slices of a memoryview are slow. `at` is the position in it.
         copy, at = b"", 0
-        produced: list[_Produced] = []
+        # The producer state needs only each producer's last batches, and those that may open a transaction.
+        last_positions: dict[int, list[int]] = {}
+        needed: set[int] = set()
         while end - position >= RECORD_BATCH_HEADER_SIZE:
             if len(copy) - at < RECORD_BATCH_HEADER_SIZE:
                 copy, at = records[position : position + COPIED_BYTES_MAX].tobytes(), 0
@@ -188,27 +187,19 @@ class PendingBatches:
             if producer_id >= 0:
                 if states is None or not states.entries or attributes & CONTROL_BIT:
                     break
-                produced.append((position, producer_id, attributes))
+                if attributes & TRANSACTIONAL_BIT:
+                    needed.add(position)
+                if (positions := last_positions.get(producer_id)) is None:
+                    positions = last_positions[producer_id] = []
+                elif len(positions) == BATCHES_KEPT:
+                    del positions[0]
+                positions.append(position)
             self.add(last_offset, size, timestamp)
             position, at = position + size, at + size
         if position > start:
             self.buffers.append(records[start:position])
-        if states is not None and produced:
-            for at in _remembered(produced):
+        if states is not None and last_positions:
+            for at in sorted(needed.union(*last_positions.values())):
                 header = read_header_fields(records[at : at + RECORD_BATCH_HEADER_SIZE].tobytes(), 0)
                 states.update(header, header[0])
         return position
-
-
-def _remembered(produced: list[_Produced]) -> list[int]:
-    """The positions of the batches that the producer state needs: the last ones of each producer, and transactional
-    ones, which may open a transaction."""
-    counts: dict[int, int] = {}
-    positions = []
-    for position, producer_id, attributes in reversed(produced):
-        count = counts.get(producer_id, 0)
-        if count < BATCHES_KEPT or attributes & TRANSACTIONAL_BIT:
-            counts[producer_id] = count + 1
-            positions.append(position)
-    positions.reverse()
-    return positions
