@@ -94,9 +94,9 @@ def list_topics(
     if tool := imitated_tool():
         show(*matching_topics(client, matching or [".*"], internal=not tool.has("--exclude-internal")) or [""])
         return
+    wanted = set(matching_topics(client, matching, internal=internal) if matching else ())
     found = [topic for topic in client.topics(None) if internal or not topic.is_internal]
     if matching:
-        wanted = set(matching_topics(client, matching, internal=internal))
         found = [topic for topic in found if topic.name in wanted and (internal or not state_in(topic.name or ""))]
     if names:
         show(*(topic.name or "" for topic in found))
