@@ -2,12 +2,14 @@
 
 Clients differ in the partition that they choose for a key, so the whole topic is read, also its aborted records. Kafka
 has no request that starts a compaction. So `max.compaction.lag.ms` is lowered until no replica returns a value.
+Apache Kafka ends a segment only when it gets a further record, so there the tombstones are repeated meanwhile.
 """
 
 from __future__ import annotations
 
+import math
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
@@ -17,6 +19,7 @@ from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.client.producer import Producer
+from millstream.broker.client.releases import release_of
 from millstream.broker.operations.plan import Plan
 from millstream.broker.platform.real_time import monotonic_s
 from millstream.broker.text.printing import count_text, duration_text
@@ -26,7 +29,7 @@ from millstream.protocol.records import Header, Record, RecordColumns
 
 POLICY, MIN_LAG, MAX_LAG = "cleanup.policy", "min.compaction.lag.ms", "max.compaction.lag.ms"
 SHORT_LAG_MS = 1000
-WAIT_S_MAX, POLL_S = 600.0, 0.5
+WAIT_S_MAX, POLL_S, REPEAT_S = 600.0, 0.5, 10.0
 # A consumer needs this header to read the key of the tombstone. Other headers may be what must be erased.
 KEY_SCHEMA_HEADER = "__key_schema_id"
 
@@ -56,11 +59,8 @@ class Erasure(Plan):
         """Returns when no replica has a value of `found`. Later values of the key stay.
 
         `report` gets a sentence before a setting changes. Raises ClientError or KafkaError."""
-        producer = Producer(client, self.topic)
-        for index, found in self.found.items():
-            for key, headers in found.keys.items():
-                producer.add(key, None, headers, partition=index)
-        producer.flush()
+        written = self._write_tombstones(client, self.found)
+        repeat_at_s = math.inf if release_of(client.retry(client.any)) else monotonic_s() + REPEAT_S
         lag, deadline_s = _Lag(client, self.topic), monotonic_s() + wait_s
         [described] = client.topics([self.topic])
         waiting = [
@@ -75,13 +75,30 @@ class Erasure(Plan):
                     index, node_id = waiting[0]
                     raise ClientError(
                         f"the tombstones are written, but node {node_id} may have values in {self.topic}-{index}. "
-                        f"A node that is down, an open transaction or {MIN_LAG} delays a compaction, and Apache Kafka "
-                        "waits for a further record. Run this again later"
+                        f"A node that is down, an open transaction or {MIN_LAG} delays a compaction. "
+                        "Run this again later"
                     )
                 lag.shorten(report)  # each time, because another erasure may have ended
                 time.sleep(POLL_S)
+                if monotonic_s() > repeat_at_s:
+                    self.repeat_tombstones(client, {index: written[index] for index, _ in waiting if index in written})
+                    repeat_at_s = monotonic_s() + REPEAT_S
         finally:
             lag.restore()
+
+    def repeat_tombstones(self, client: Client, written: Mapping[int, int]) -> None:
+        """`written` has the offset of the tombstone in each partition. One with a later value of the key gets none."""
+        starts = {(self.topic, index): offset for index, offset in written.items()}
+        later = _read(client, Progress(starts, end_offsets(client, starts)), self.select)
+        self._write_tombstones(client, written.keys() - {index for index, each in later if each.value is not None})
+
+    def _write_tombstones(self, client: Client, partitions: Iterable[int]) -> dict[int, int]:
+        producer = Producer(client, self.topic)
+        for index in partitions:
+            for key, headers in self.found[index].keys.items():
+                producer.add(key, None, headers, partition=index)
+        producer.flush()
+        return producer.last_offsets
 
     def _is_erased(self, client: Client, index: int, node_id: int) -> bool:
         """False if the replica does not answer. The last value goes last, so it is checked first."""

@@ -76,6 +76,17 @@ def test_erasure_fails_and_restores_the_lag_while_values_remain(node):
     assert node.services.metadata.image.topic_configs("held") == settings
 
 
+def test_tombstones_are_repeated_only_where_the_key_has_no_later_value(node):
+    node.create("again", partitions=2, configs=COMPACTED)
+    write(node, "again", (0, b"ada", b"1"), (1, b"ada", b"2"))
+    plan = plan_erasure(node.client, "again", of_ada)
+    write(node, "again", (0, b"ada", None), (0, b"bob", b"3"), (1, b"ada", None), (1, b"ada", b"4"))
+
+    plan.repeat_tombstones(node.client, {0: 1, 1: 1})
+
+    assert end_offsets(node.client, [("again", 0), ("again", 1)]) == {("again", 0): 4, ("again", 1): 3}
+
+
 @pytest.mark.exhaustive
 def test_erasure_waits_for_the_followers(tmp_path):
     controller, two, three = controller_and_brokers(tmp_path)
