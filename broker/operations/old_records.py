@@ -3,11 +3,13 @@
 An ordinary topic has records that are older than its retention, in a segment with newer ones. So has its copy.
 Retention stops at the first segment that must stay. A partition therefore loses nothing if it has a record within the
 retention already, or gets one in the first segment of the import. That segment takes the first batch, and then further
-ones up to its size, and up to `segment.ms` after the timestamp of that batch.
+ones up to its size, and up to `segment.ms` after the timestamp of that batch. It can also be an expired segment
+that the partition still has.
 """
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -18,8 +20,9 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.new_records import NewRecord, NewRecords
-from millstream.broker.client.offsets import available_offsets
+from millstream.broker.client.offsets import available_offsets, offset_ranges
 from millstream.broker.client.producer import BATCH_BYTES_MAX
+from millstream.broker.client.record_ages import waiting_records
 from millstream.broker.operations.partitioners import Partitioner
 from millstream.broker.operations.retention import DEFAULT_RETENTION_MS, POLICY, RETENTION, Limits, limit_of
 from millstream.protocol import KafkaError
@@ -127,13 +130,17 @@ class RetentionCheck:
         first.size_bytes += len(record.key or b"") + len(record.value or b"")
         if partition in beginning:
             first.timestamp = max(first.timestamp, timestamp)
-        elif timestamp > first.timestamp + self._segment_ms or first.size_bytes > self._segment_bytes:
+        elif timestamp > self._segment_end_ms(partition, first) or first.size_bytes > self._segment_bytes:
             raise TooOld(first.number, self._reason())
         elif not is_old:
             self.batch_ends.append((record.number, partition))
         if not is_old:
             self._safe.add(partition)
             del self._waiting[partition]
+
+    def _segment_end_ms(self, partition: int, first: _FirstSegment) -> float:
+        stored_end_ms = self._stored_from_ms.get(partition, -math.inf) + self._segment_ms
+        return stored_end_ms if first.timestamp <= stored_end_ms else first.timestamp + self._segment_ms
 
     def _partition_of(self, record: NewRecord) -> int:
         if (given := record.partition if self._only is None else self._only) is not None:
@@ -147,6 +154,11 @@ class RetentionCheck:
     @cached_property
     def _with_kept_records(self) -> frozenset[int]:
         return frozenset()
+
+    @cached_property
+    def _stored_from_ms(self) -> Mapping[int, int]:
+        """The timestamp of the first batch of each partition that has only expired records."""
+        return {}
 
     @cached_property
     def _kept_from_ms(self) -> int:
@@ -196,6 +208,14 @@ class TopicRetentionCheck(RetentionCheck):
             self._client, [(self._topic, each) for each in range(self._count)], self._kept_from_ms
         )
         return frozenset(index for (_, index), offset in found.items() if offset >= 0)
+
+    @cached_property
+    def _stored_from_ms(self) -> Mapping[int, int]:
+        others = [(self._topic, each) for each in range(self._count) if each not in self._with_kept_records]
+        ranges = {one: each for one, each in offset_ranges(self._client, others).items() if each}
+        starts = {one: each.start for one, each in ranges.items()}
+        found = waiting_records(self._client, starts, {one: each.stop for one, each in ranges.items()})
+        return {index: time.time_ns() // 1_000_000 - age_ms for (_, index), (_, age_ms) in found.items()}
 
     def _reason(self) -> str:
         if self._settings is _DEFAULTS:

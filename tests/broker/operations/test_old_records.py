@@ -34,7 +34,7 @@ def node(tmp_path_factory):
 def imported(node, topic, tmp_path, monkeypatch, capfd):
     """Imports records, given as age in days and partition. Returns how many are left after retention, or None."""
 
-    def call(front_end, records, value="v"):
+    def call(front_end, records, value="v", stored=0):
         lines = [{"value": value, "timestamp": NOW_MS - int(days * DAY_MS), "partition": at} for days, at in records]
         (file := tmp_path / "export.json").write_text("".join(f"{json.dumps(each)}\n" for each in lines))
         (setup := tmp_path / "setup.yaml").write_text(
@@ -58,7 +58,7 @@ def imported(node, topic, tmp_path, monkeypatch, capfd):
                 is_accepted, said = not run([*words[front_end], "-b", node.bootstrap]), capfd.readouterr().err
         node.apply_retention()
         ranges = offset_ranges(node.client, [(topic, index) for index in node.client.partitions(topic)]).values()
-        assert is_accepted or ("would be deleted" in said and not any(each.stop for each in ranges)), said
+        assert is_accepted or ("would be deleted" in said and sum(each.stop for each in ranges) == stored), said
         return sum(map(len, ranges)) if is_accepted else None
 
     return call
@@ -135,6 +135,22 @@ def test_old_records_are_accepted_behind_a_newer_one_of_the_topic(node, topic, i
     node.create(topic, "a")
 
     assert imported("input", [(30, 0)]) == 2
+
+
+@pytest.mark.parametrize(
+    ("stored_days", "ages", "is_kept"),
+    [(13, [9] * 1200 + [3] * 50, False), (13, [9] * 1200 + [6.5], True), (30, [9] * 1200 + [3] * 50, True)],
+    ids=["ends too soon", "gets the newer record", "has ended"],
+)
+def test_old_records_can_join_an_expired_segment_of_the_topic(node, topic, imported, stored_days, ages, is_kept):
+    node.create(topic)
+    producer = Producer(node.client, topic)
+    producer.add(None, b"expired", [], timestamp=NOW_MS - stored_days * DAY_MS)
+    producer.flush()
+
+    left = imported("file", [(days, 0) for days in ages], "v" * 1000, stored=1)
+
+    assert left in (len(ages), len(ages) + 1) if is_kept else left is None
 
 
 @pytest.mark.parametrize("seed", range(12))
