@@ -80,8 +80,8 @@ class Placement:
         partitioner = self._wish.partitioner
         if self.origin is not None and not self._wish.keeps_partitions:
             partitioner = partitioner or self._moves_with or self._judge_export(records)
-            if partitioner is not None and self._is_compacted:
-                records = self._merge.without_superseded(records)
+            if partitioner is not None and self._is_compacted is not False:
+                records = self._merge.without_superseded(records, is_certain=bool(self._is_compacted))
             if records.first_outside(self._count) is not None:
                 records = records._replace(partitions=[each and each % self._count for each in records.partitions])
         if partitioner is not None:
@@ -133,9 +133,9 @@ class Placement:
         return self._keys_of(self.origin.topic, self._local_count) if self.origin and self._local_count else None
 
     @cached_property
-    def _is_compacted(self) -> bool:
-        """False if that is unknown."""
-        return bool(compacts(self._client, self._topic)) if self._client else self._wish.is_compacted
+    def _is_compacted(self) -> bool | None:
+        """None if that is unknown."""
+        return compacts(self._client, self._topic) if self._client else self._wish.is_compacted
 
     @cached_property
     def _local_count(self) -> int:

@@ -16,6 +16,10 @@ from millstream.broker.client.new_records import NewRecords
 # The memory for the keys, and what each needs beside its own bytes.
 MEMORY_BYTES_MAX, ENTRY_BYTES = 256 * 1024 * 1024, 200
 SUPERSEDED = "older records of keys with two partitions are left out, so that compaction keeps the newest ones"
+MAY_SUPERSEDE = (
+    "older records of keys with two partitions follow newer ones. If the topic is compacted, it keeps the older ones: "
+    "then import again with the permission DESCRIBE_CONFIGS, without which cleanup.policy is unknown"
+)
 
 # The source partition and the timestamp of a key's last record.
 _Last = tuple[int | None, int]
@@ -30,8 +34,8 @@ class MergedKeys:
         self._in_file: _KeyFile | None = None
         self._size_bytes = self._number = 0
 
-    def without_superseded(self, records: NewRecords) -> NewRecords:
-        """Raises ClientError."""
+    def without_superseded(self, records: NewRecords, *, is_certain: bool = True) -> NewRecords:
+        """Leaves nothing out unless it `is_certain` that the topic is compacted. Raises ClientError."""
         if not records.numbers:
             return records
         if records.numbers[0] <= self._number:  # a file is read again after its trial
@@ -39,8 +43,8 @@ class MergedKeys:
         self._number = records.numbers[-1]
         if all(are_kept := list(map(self._keeps, records.keys, records.partitions, records.timestamps))):
             return records
-        self._note(SUPERSEDED)
-        return records.where(are_kept)
+        self._note(SUPERSEDED if is_certain else MAY_SUPERSEDE)
+        return records.where(are_kept) if is_certain else records
 
     def _keeps(self, key: bytes | None, partition: int | None, timestamp: int | None) -> bool:
         if key is None or timestamp is None or timestamp < 0:

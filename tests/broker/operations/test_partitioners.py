@@ -197,6 +197,17 @@ def test_trial_of_a_file_leaves_out_no_record_that_is_in_order():
     assert placement.place(export).values == placement.place(export).values == [b"old", b"new"]
 
 
+@pytest.mark.parametrize("second_ms", [4, 6])
+def test_import_keeps_all_records_and_names_the_risk_if_the_policy_cannot_be_read(node, second_ms):
+    export = NewRecords.of([NewRecord(1, b"k", b"a", (), 0, 5), NewRecord(2, b"k", b"b", (), 1, second_ms)])
+    notes = []
+    placement = Placement(3, Wish(JAVA, note=notes.append), node.client, "not-described")
+    placement.origin = Origin("source", 2)
+
+    assert placement.place(export).values == [b"a", b"b"]
+    assert notes == ([merged_keys.MAY_SUPERSEDE] if second_ms < 5 else [])
+
+
 @pytest.mark.parametrize("keys_in_memory", [0, 2, 10])
 def test_newest_value_of_a_merged_key_stays_however_many_keys_there_are(monkeypatch, keys_in_memory):
     monkeypatch.setattr(merged_keys, "MEMORY_BYTES_MAX", keys_in_memory * (1 + merged_keys.ENTRY_BYTES))
