@@ -124,6 +124,7 @@ def _plan_new(plan: Plan, new: NewTopics, topic: Topic) -> TopicState:
 def _plan_existing(
     plan: Plan, client: Client, topic: Topic, found: MetadataResponseTopic, described: Described
 ) -> TopicState:
+    changed = _plan_settings(plan, client, topic, described)
     present = len(found.partitions)
     wanted = topic.partitions.number if topic.partitions else present
     if topic.partitions and wanted < present:
@@ -132,7 +133,7 @@ def _plan_existing(
             "cannot be removed"
         )
     if wanted > present:
-        policy = _values(topic.settings).get("cleanup.policy")
+        policy = changed.get("cleanup.policy")
         growth = _unless_grown(client, topic, wanted, partial(plan_growth, client, topic.name, wanted, policy=policy))
         if growth is None or not growth.strands_values:
             detail = f"{wanted} partitions (was {present})"
@@ -152,7 +153,6 @@ def _plan_existing(
             f"{' or '.join(map(str, sorted(replicas)))}, not {topic.replicas.number}. "
             "`millstream partitions move` changes replicas"
         )
-    changed = _plan_settings(plan, client, topic, described)
     settings = {name: each.value for name, each in described.items()} | changed
     return TopicState(present, max(present, wanted), settings)
 

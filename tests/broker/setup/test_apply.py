@@ -89,7 +89,7 @@ def test_existing_topic_is_changed_and_nothing_is_deleted(apply, broker, topic):
     change = {"action": "alter", "kind": "topic", "name": topic}
     assert json.loads(output.out) == {
         "dry_run": False,
-        "changes": [{**change, "detail": "2 partitions (was 1)"}, {**change, "detail": "retention.ms=2000 (was 1000)"}],
+        "changes": [{**change, "detail": "retention.ms=2000 (was 1000)"}, {**change, "detail": "2 partitions (was 1)"}],
         "extra": [],
         "conflicts": [],
         "notes": [],
@@ -194,6 +194,17 @@ def test_partitions_are_added_unless_compaction_would_keep_old_values(
     assert partitions(broker, topic) == count
     assert ("would move its keys" in said.err) == (count == 1)
     assert after.replace(": ", "=") in said.out
+
+
+def test_partitions_are_not_added_while_the_end_of_compaction_is_held_back(apply, broker, topic):
+    Path("r.txt").write_text("key:value\n")
+    records = "records: {file: r.txt, key_separator: ':'}"
+    apply(broker, f"topics: {{{topic}: {{partitions: 1, settings: {{cleanup.policy: compact}}, {records}}}}}")
+
+    text = f"topics: {{{topic}: {{partitions: 2, settings: {{cleanup.policy: delete, retention.ms: 1000}}}}}}"
+    said = apply(broker, text, code=3)
+
+    assert partitions(broker, topic) == 1 and "would move its keys" in said.err
 
 
 def test_topic_of_a_registry_is_compacted_by_default(apply, broker):
