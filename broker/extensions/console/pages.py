@@ -188,7 +188,7 @@ class Pages:
                 group = await self.groups.find(visitor, name, notes)
                 causes = await group_causes(visitor, group, notes)
                 history = self.groups.history.of(visitor.principal, name)
-                return Found([group, causes], partial(group_page, group, notes, causes, history))
+                return Found([group, causes], partial(group_page, group, causes, history))
             case ["groups", name, "queue"]:
                 queue = await queue_view(visitor, await self.groups.find(visitor, name), self.redriver)
                 return Found([queue], partial(queue_page, queue))

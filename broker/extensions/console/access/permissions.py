@@ -16,7 +16,7 @@ from millstream.broker.extensions.console.access.permission_sentences import acl
 from millstream.broker.extensions.console.confirmation import Effect, Form, Unchanged, confirm, is_from_page
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.operations import run_operation
-from millstream.broker.extensions.console.parameters import one_of
+from millstream.broker.extensions.console.parameters import is_checked, one_of
 from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.access import AccessChange, AccessPlan, LikelyMistake, plan_access
@@ -133,7 +133,7 @@ async def _change(visitor: Visitor, form: Form, created: Sequence[Acl], deleted:
 
 
 async def plan_change(visitor: Visitor, form: Form, change: AccessChange) -> AccessPlan:
-    checks_names = form.get("as_written") != "true"
+    checks_names = not is_checked(form, "as_written")
     # A visitor who may only set quotas cannot list the users.
     checks_users = checks_names and visitor.may(ALTER_CLUSTER)
 

@@ -114,7 +114,7 @@ def group_lags(groups: Sequence[GroupSummary]) -> Html:
     return table(("Group", "#Members", "#Lag", "#Lag in time"), rows)
 
 
-def group_page(group: GroupView, notes: Sequence[str], causes: GroupCauses, history: Sequence[LagSample]) -> Html:
+def group_page(group: GroupView, causes: GroupCauses, history: Sequence[LagSample]) -> Html:
     times_s = [each.time_s for each in history]
     if group.redrive_of:
         return _redrive_page(group, group.redrive_of)
@@ -122,7 +122,7 @@ def group_page(group: GroupView, notes: Sequence[str], causes: GroupCauses, hist
         group.group,
         "Groups",
         live(
-            problems(notes),
+            problems(causes.notes),
             fact_list(
                 ("State", _group_state(group)),
                 ("Type", GROUP_TYPES.get(group.group_type, "Consumer group")),

@@ -105,8 +105,11 @@ class GroupList:
 
 @dataclass(frozen=True, slots=True)
 class GroupCauses:
-    """Why a group lags. Its recent `rebalances` and `timeouts` begin with the newest."""
+    """Why a group lags. Its recent `rebalances` and `timeouts` begin with the newest.
 
+    `notes` say what is unknown about the group."""
+
+    notes: Sequence[str] = ()
     causes: Sequence[Cause] = ()
     rebalances: Sequence[Event] = ()
     timeouts: Sequence[Event] = ()
@@ -273,7 +276,7 @@ class GroupReader:
         return views
 
 
-async def group_causes(visitor: Visitor, group: GroupView, notes: list[str]) -> GroupCauses:
+async def group_causes(visitor: Visitor, group: GroupView, notes: Sequence[str]) -> GroupCauses:
     """Only leaders that have just reported a lag are asked, so one that hangs hides no other cause."""
     positions = {(each.topic, each.partition): each.committed_offset for each in group.partitions}
     lagging = [(each.topic, each.partition) for each in group.partitions if each.lag]
@@ -283,13 +286,12 @@ async def group_causes(visitor: Visitor, group: GroupView, notes: list[str]) -> 
     def explain(client: Client) -> GroupCauses:
         described = describe_group(client, group.group)
         recent = described.recent or Recent()
-        return GroupCauses(find(client, described, positions, lagging), recent.rebalances, recent.timeouts)
+        return GroupCauses(notes, find(client, described, positions, lagging), recent.rebalances, recent.timeouts)
 
     try:
         return await run_operation(visitor, explain, TIMEOUT_MS / 1000)
     except HttpError as error:
-        notes.append(f"The causes of the lag are unknown: {error}.")
-        return GroupCauses()
+        return GroupCauses([*notes, f"The causes of the lag are unknown: {error}."])
 
 
 def lag_text(group: GroupView | GroupSummary) -> str:

@@ -22,7 +22,7 @@ from millstream.broker.extensions.console.groups.group_views import GroupReader,
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_side
 from millstream.broker.extensions.console.messages.message_section import content_text, short_text
 from millstream.broker.extensions.console.operations import run_operation
-from millstream.broker.extensions.console.parameters import whole_number
+from millstream.broker.extensions.console.parameters import is_checked, whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
     NONE,
@@ -279,9 +279,9 @@ async def queue_view(visitor: Visitor, group: GroupView, redriver: Redriver) -> 
 
 async def pause_queue(visitor: Visitor, group: str, form: Mapping[str, str]) -> None:
     """Pause or resume a share group. The field `paused` is true or false."""
-    if form.get("paused") not in ("true", "false"):
+    if not form.get("paused"):
         raise HttpError(HTTPStatus.BAD_REQUEST, "paused must be true or false")
-    paused, may_describe = form["paused"] == "true", visitor.may(DESCRIBE_GROUP, group)
+    paused, may_describe = is_checked(form, "paused"), visitor.may(DESCRIBE_GROUP, group)
     plan = await run_operation(visitor, partial(plan_pause, group=group, paused=paused, may_describe=may_describe))
     if is_from_page(form) and paused == (visitor.view.group_settings(group).get(PAUSE) == "true"):
         raise Unchanged(f"the queue is {'paused already' if paused else 'not paused'}")

@@ -68,6 +68,7 @@ def test_permission_for_another_spelling_of_a_user_is_refused(login):
     assert "Did you mean alice?" in admin.refusal(path, {"sentence": "Alice may read orders"})[1]
 
     admin.change(path, sentence="Alice may read orders", as_written="true")
+    admin.change(path, sentence="ALICE may read orders", as_written="1")
     admin.change(path, sentence="Certified may read orders")
 
 

@@ -132,3 +132,4 @@ def test_page_names_the_causes_that_a_hanging_leader_does_not_hide():
 
     assert [each["lag"] for each in shown["partitions"]] == [1, None]
     assert [each["kind"] for each in shown["causes"]] == ["no_members"]
+    assert shown["notes"]  # a program must learn that there may be further causes

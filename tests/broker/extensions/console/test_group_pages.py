@@ -32,7 +32,7 @@ def test_page_of_a_group_shows_the_partitions_that_lag_most() -> None:
     partitions = [LagView("orders", number, 0, number, number, 1.0, None) for number in range(3000)]
     group = GroupView("billing", "Empty", 1, [], partitions, 1, 1, 1.0, "classic", None)
 
-    page = group_page(group, [], GroupCauses(), [])
+    page = group_page(group, GroupCauses(), [])
 
     assert page.index(">2,999<") < page.index(">2,800<")
     assert ">2,799<" not in page

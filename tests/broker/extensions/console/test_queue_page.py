@@ -128,7 +128,9 @@ def test_queue_is_paused_and_resumed(cluster: millstream.Cluster, console: Conso
     with connected(cluster.bootstrap) as client:
         set_start_offsets(client, "sleepers", {("later", 0): 0})
 
-    for state in ("true", "false"):
-        console.change("/groups/sleepers/pause", paused=state)
-        while console.view("/groups/sleepers/queue")["paused"] is not (state == "true"):
+    for word, is_paused in (("true", True), ("false", False), ("1", True), ("no", False)):
+        console.change("/groups/sleepers/pause", paused=word)
+        while console.view("/groups/sleepers/queue")["paused"] is not is_paused:
             waiting.pause()
+    for form in ({}, {"paused": ""}, {"paused": "later"}):
+        assert console.refusal("/groups/sleepers/pause", form)[0] == 400
