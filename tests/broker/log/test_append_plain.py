@@ -161,6 +161,21 @@ def test_long_run_of_a_follower_leaves_the_producers_and_indexes_of_batches_writ
     assert details(together.log) == details(alone.log)
 
 
+def test_index_entries_name_their_batches_when_the_index_was_rebuilt_between_two_writes():
+    on_disk = LogOnDisk(LogConfig(index_interval_bytes=400))
+    batches = [stamp(batch(b"value", timestamp=NOW_MS + offset), offset, EPOCH) for offset in range(100)]
+    active = on_disk.log.active
+
+    for run in (batches[:1], batches[1:]):
+        active.rebuild_indexes()
+        on_disk.log.appender.append_as_follower(b"".join(run))
+        on_disk.write_out()
+
+    entries = {active.offset_index.floor(offset) for offset in range(100)}
+    assert len(entries) > 10
+    assert entries <= {(header.last_offset, position) for position, header in active.scan()}
+
+
 @pytest.mark.parametrize("kind", [appending.PendingBatches, SOURCE.PendingBatches], ids=["installed", "source"])
 def test_run_of_a_follower_ends_at_the_damaged_batch_wherever_its_copy_ends(kind, monkeypatch):
     monkeypatch.setattr(appending, "PendingBatches", kind)
