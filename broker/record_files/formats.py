@@ -7,9 +7,11 @@ from enum import StrEnum
 from millstream.broker.client.new_records import NewRecords
 from millstream.broker.operations.imports import Origin, Placement
 from millstream.broker.operations.partitioners import UnknownPartition
+from millstream.broker.record_files.json_import import JsonParser, is_exported
 from millstream.broker.record_files.lines import Content, InvalidLine, Lines
 from millstream.broker.record_files.parsing import Encoders, Parser, Reporter
 from millstream.broker.record_files.value_lines import ValueParser, ValueRules
+from millstream.broker.text.exact_json import read_exactly
 
 
 class InputFormat(StrEnum):
@@ -26,9 +28,6 @@ class InputFormat(StrEnum):
         """`rules` do not apply to JSON. For AVRO_JSON, the caller creates the `encoders` with `avro_json`."""
         if self is not InputFormat.JSON:
             return ValueParser(reporter, encoders, rules)
-        # Imported late: it loads a parser of JSON.
-        from millstream.broker.record_files.json_import import JsonParser
-
         return JsonParser(reporter, encoders)
 
 
@@ -53,10 +52,6 @@ def placing(parse: Parser, placement: Placement, advice: str = "") -> Parser:
 
 def origin_of(line: bytes) -> Origin | None:
     """None if the line is not exported, or does not name its topic."""
-    # Imported late: most imports have no JSON.
-    from millstream.broker.record_files.json_import import is_exported
-    from millstream.broker.text.exact_json import read_exactly
-
     if not is_exported(line):
         return None
     fields = read_exactly(line.decode("utf-8-sig", "replace"))

@@ -21,7 +21,7 @@ from millstream.broker.text.exact_json import NOT_DECODED
 
 # A line or a list is parsed as a whole before its first record, so it must fit into memory.
 DOCUMENT_BYTES_MAX = 128 * 1024 * 1024
-# A larger document is not parsed again after each block, only when it may be complete or has doubled.
+# A larger document is not parsed again after each block, only after an unindented bracket, or when it has doubled.
 RETRY_BYTES_MAX = 1024 * 1024
 # Between documents: commas, the Ctrl-Z and byte order marks of concatenated files, and comments of database viewers.
 _MARK = "\xef\xbb\xbf"
@@ -44,29 +44,30 @@ class JsonDocuments:
         self._may_be_one_list = suffix == ".json" and layout.list_depth is None
         self._keeps_blank = layout.keeps_blank and not self._has_records
         self._deeper_list = re.compile(r"\[\s*" * (1 if self._has_records else (layout.list_depth or 0) + 1))
-        # Whole lines, which are parsed up to `_position`. That is in the line `_line` of the input.
-        self._text, self._position, self._line = "", 0, 1
+        # The lines that `read` holds are parsed up to `_position`. That is in the line `_line` of the input.
+        self._position, self._line = 0, 1
         self._last_number = 0
         self._mistake: WrongFormat | None = None
 
     def read(self, blocks: Iterator[Lines]) -> Iterator[Lines]:
         """Yields documents as soon as their lines are complete. Raises WrongFormat after those before a mistake."""
-        tried_bytes = 0
+        parts, size = [""], 0
         for block in chain(blocks, [Lines((), (), 0)]):
-            if not self._text and (usual := self._usual(block)):
+            if not size and (usual := self._usual(block)):
                 yield usual
                 self._line, self._last_number = block.last_number + 1, usual.last_number
                 continue
-            self._text += b"\n".join([*block.texts, b""]).decode("latin-1")
-            if len(self._text) > DOCUMENT_BYTES_MAX:
+            parts.append(b"\n".join([*block.texts, b""]).decode("latin-1"))
+            size += len(parts[-1])
+            may_end = not block.texts or block.texts[-1] in (b"]", b"}")
+            if may_end or not RETRY_BYTES_MAX < size <= min(2 * len(parts[0]), DOCUMENT_BYTES_MAX):
+                text = "".join(parts)
+                yield from self._blocks(self._documents(text, is_last=not block.texts), block.read_bytes)
+                start = text.rfind("\n", 0, self._position) + 1
+                parts, size, self._position = [text[start:]], len(text) - start, self._position - start
+            if size > DOCUMENT_BYTES_MAX:
                 reason = f"above {DOCUMENT_BYTES_MAX >> 20} MiB, each record needs a line, as `jq -c '.[]'` writes it"
                 raise WrongFormat(self._line, reason)
-            may_end = not block.texts or block.texts[-1].endswith((b"]", b"}"))
-            if may_end or not RETRY_BYTES_MAX < len(self._text) < 2 * tried_bytes:
-                yield from self._blocks(self._documents(is_last=not block.texts), block.read_bytes)
-                start = self._text.rfind("\n", 0, self._position) + 1
-                self._text, self._position = self._text[start:], self._position - start
-                tried_bytes = len(self._text)
 
     def _usual(self, block: Lines) -> Lines | None:
         """Fast path of `_documents`. None unless each line is one document that is no list of records."""
@@ -74,9 +75,8 @@ class JsonDocuments:
         may_split = self._has_records or (self._may_be_one_list and not self._last_number)
         if oldest is None and not are_documents(block.texts, _check_object if may_split else _check_any):
             return None
-        return Lines.after(max(self._line - 1, self._last_number), block.texts, block.read_bytes)._replace(
-            oldest=oldest
-        )
+        lines = Lines.after(max(self._line - 1, self._last_number), block.texts, block.read_bytes)
+        return lines._replace(oldest=oldest)
 
     def _blocks(self, documents: Iterator[tuple[int, str]], read_bytes: int) -> Iterator[Lines]:
         while some := list(islice(documents, BLOCK_LINES_MAX)):
@@ -87,16 +87,16 @@ class JsonDocuments:
         if self._mistake:
             raise self._mistake
 
-    def _documents(self, *, is_last: bool) -> Iterator[tuple[int, str]]:
+    def _documents(self, text: str, *, is_last: bool) -> Iterator[tuple[int, str]]:
         """Yields each record with its line, up to a mistake, or to a document that further lines could change."""
-        text, is_first = self._text, not self._last_number
+        is_first = not self._last_number
         while token := _TOKEN.match(text, position := self._position):
             start, line = token.start(1), self._line + text.count("\n", position, token.start(1))
             begins_line, end = text[position - 1] == "\n", token.end()
             if token[1] == "\n":
                 if self._keeps_blank and begins_line and start == position:
                     yield line, ""
-            elif end := self._end_of_document(start, line, is_last=is_last):
+            elif end := self._end_of_document(text, start, line, is_last=is_last):
                 document = text[start:end]
                 is_list = bool(self._deeper_list.match(document))
                 if is_list and "\n" not in document and not self._has_records:
@@ -115,9 +115,8 @@ class JsonDocuments:
                 return
             self._position, self._line = end, line + text.count("\n", start, end)
 
-    def _end_of_document(self, start: int, line: int, *, is_last: bool) -> int:
+    def _end_of_document(self, text: str, start: int, line: int, *, is_last: bool) -> int:
         """0 if the document is unfinished or wrong."""
-        text = self._text
         try:
             end = _parse(text, start)[1]
             if text[start] not in "[{" and not text[end].isspace():  # as in 2026-01-31

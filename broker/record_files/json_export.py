@@ -108,9 +108,5 @@ def original_of(fields: dict[str, Any], name: str) -> bytes | None:
 
 
 def plain_field(name: str, data: bytes | None) -> dict[str, str | None]:
-    if data is None:
-        return {name: None}
-    try:
-        return {name: data.decode()}
-    except UnicodeDecodeError:
-        return {f"{name}_base64": base64.b64encode(data).decode()}
+    item = _text_if_possible(data)
+    return {f"{name}_base64": base64.b64encode(item).decode()} if isinstance(item, bytes) else {name: item}

@@ -10,7 +10,7 @@ import base64
 import codecs
 import json
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
@@ -21,13 +21,12 @@ from millstream.broker.record_files.parsing import Encoders, Reporter, each_line
 from millstream.broker.schemas.values.framing import SIDES, Side, framed, schema_header, with_schema_header
 from millstream.broker.text.exact_json import json_problem, parse_json, read_number
 from millstream.broker.text.number_types import NumberType
+from millstream.broker.text.printing import excerpt
 from millstream.broker.text.times import looks_like_seconds
 from millstream.protocol.records import Header
 
 if TYPE_CHECKING:
     from millstream.broker.operations.old_records import RetentionCheck
-    from millstream.broker.schemas.values.doubts import DoubtReport
-    from millstream.broker.schemas.values.encoding import Encoder
 
 INTEGER_MAX = 2**63 - 1
 FIELDS = {"key", "key_base64", "value", "value_base64", "headers", "partition", "timestamp", "offset"}
@@ -48,18 +47,7 @@ KCAT_FIELDS = {
     "tstype": None,
     "broker": None,
 }
-# A refusal names so many unknown fields, each with so many characters.
-UNKNOWN_FIELDS_MAX, NAME_LENGTH_MAX = 10, 50
 HEADER_FIELDS = {"key", "value", "value_base64"}
-
-
-class _Writing(NamedTuple):
-    """How the keys or the values of an import are written. `advice` tells the user how to choose their schema."""
-
-    encoder: Encoder | None
-    report: DoubtReport
-    advice: str
-    reporter: Reporter
 
 
 class JsonParser:
@@ -68,10 +56,7 @@ class JsonParser:
     def __init__(self, reporter: Reporter, encoders: Encoders) -> None:
         self._reporter = reporter
         self._has_schemas = any(encoders)
-        self._keys, self._values = (
-            _Writing(encoder, reporter.of_schema(side), reporter.schema_advice[side], reporter)
-            for side, encoder in zip(SIDES, encoders, strict=True)
-        )
+        self._sides = {side: (each, reporter.of_schema(side)) for side, each in zip(SIDES, encoders, strict=True)}
 
     def __call__(self, lines: Lines) -> NewRecords:
         usual = None if self._has_schemas else exported_records(lines) or usual_records(lines)
@@ -93,14 +78,52 @@ class JsonParser:
             if not fields.keys() <= _KNOWN_FIELDS:
                 _check_names(fields, self._reporter)
             headers = _headers(fields.get("headers") or [])
-            key, headers = _side(fields, self._keys, headers)
-            value, headers = _side(fields, self._values, headers)
+            key, headers = self._side(fields, "key", headers)
+            value, headers = self._side(fields, "value", headers)
             return NewRecord(number, key, value, headers, _integer(fields, "partition"), _time(fields))
         except json.JSONDecodeError as error:
             raise InvalidRecord(json_problem(error)) from None
         except ValueError as error:
             # The message does not quote the line, which may be long or secret.
             raise InvalidRecord(f"it is not a record as `millstream consume --json` prints it: {error}") from None
+
+    def _side(self, fields: dict[str, Any], side: Side, headers: list[Header]) -> tuple[bytes | None, list[Header]]:
+        """Encode the key or the value of a JSON line. Returns its bytes and the record's headers.
+
+        If a header names the schema, it is updated to the schema that was used."""
+        (encoder, report), advice = self._sides[side], self._reporter.schema_advice[side]
+        value, read_with = fields.get(side), fields.get(f"{side}_schema")
+        # A null is encoded with the schema only if the line says so. Its schema id is not enough, because
+        # `jq '.value = null'` leaves the id in a line that is meant as a tombstone.
+        is_missing = value is None and fields.get(f"{side}_is_encoded_null") is not True
+        if is_missing or f"{side}_base64" in fields:
+            return _bytes(fields, side), headers
+        if (number_type := fields.get(f"{side}_number_type")) is not None:
+            return _number(value, number_type, side), headers
+        original = original_of(fields, side)
+        if original is not None and (encoder is None or encoder.has_written(original, value, read_with)):
+            return original, headers
+        if encoder is None:
+            if value is None:
+                raise InvalidRecord(f'its {side} is the null of a schema: {advice}, or remove "{side}_is_encoded_null"')
+            if type(read_with) is int and read_with > 0:
+                decoded = f"was decoded with the schema {read_with}"
+                if not isinstance(value, str):
+                    raise InvalidRecord(f"its {side} {decoded}, and needs a schema again: {advice}")
+                reason = f"its {side} {decoded}, but would be written as plain text: {advice}"
+                self._reporter.doubt(self._reporter.number, reason)
+            return _bytes(fields, side), headers
+        if type(read_with) is not int:
+            read_with = None
+            if "offset" in fields and _is_undecoded(value, headers, side):
+                return _bytes(fields, side), headers
+        try:
+            encoded = encoder.encode(value, read_with, report)
+        except ValueError as error:
+            raise InvalidRecord(str(error)) from None
+        if schema_header(headers, side) is None:
+            return encoded.with_prefix(), headers
+        return encoded.data, with_schema_header(headers, side, encoded.header())
 
 
 def is_exported(line: bytes) -> bool:
@@ -177,49 +200,9 @@ def _check_names(fields: dict[str, Any], reporter: Reporter) -> None:
     for name in unknown:
         if name.lower() in FIELDS:
             raise ValueError(f'"{name}" must be written "{name.lower()}"')
-    names = ", ".join([json.dumps(name[:NAME_LENGTH_MAX]) for name in unknown[:UNKNOWN_FIELDS_MAX]])
+    names = excerpt(", ".join(map(json.dumps, unknown)))
     reason = f"unknown fields would be left out of the record: {names}. The format value stores each line whole"
     reporter.doubt(reporter.number, reason)
-
-
-def _side(fields: dict[str, Any], writing: _Writing, headers: list[Header]) -> tuple[bytes | None, list[Header]]:
-    """Encode the key or the value of a JSON line. Returns its bytes and the record's headers.
-
-    If a header names the schema, it is updated to the schema that was used."""
-    encoder, side = writing.encoder, writing.report.side
-    value, read_with = fields.get(side), fields.get(f"{side}_schema")
-    # A null is encoded with the schema only if the line says so. Its schema id is not enough, because
-    # `jq '.value = null'` leaves the id in a line that is meant as a tombstone.
-    is_missing = value is None and fields.get(f"{side}_is_encoded_null") is not True
-    if is_missing or f"{side}_base64" in fields:
-        return _bytes(fields, side), headers
-    if (number_type := fields.get(f"{side}_number_type")) is not None:
-        return _number(value, number_type, side), headers
-    original = original_of(fields, side)
-    if original is not None and (encoder is None or encoder.has_written(original, value, read_with)):
-        return original, headers
-    if encoder is None:
-        if value is None:
-            advice = f'{writing.advice}, or remove "{side}_is_encoded_null"'
-            raise InvalidRecord(f"its {side} is the null of a schema: {advice}")
-        if type(read_with) is int and read_with > 0:
-            decoded = f"was decoded with the schema {read_with}"
-            if not isinstance(value, str):
-                raise InvalidRecord(f"its {side} {decoded}, and needs a schema again: {writing.advice}")
-            reason = f"its {side} {decoded}, but would be written as plain text: {writing.advice}"
-            writing.reporter.doubt(writing.reporter.number, reason)
-        return _bytes(fields, side), headers
-    if type(read_with) is not int:
-        read_with = None
-        if "offset" in fields and _is_undecoded(value, headers, side):
-            return _bytes(fields, side), headers
-    try:
-        encoded = encoder.encode(value, read_with, writing.report)
-    except ValueError as error:
-        raise InvalidRecord(str(error)) from None
-    if schema_header(headers, side) is None:
-        return encoded.with_prefix(), headers
-    return encoded.data, with_schema_header(headers, side, encoded.header())
 
 
 def _number(value: Any, number_type: Any, side: Side) -> bytes:
@@ -242,7 +225,9 @@ def _bytes(fields: dict[str, Any], name: str) -> bytes | None:
     if f"{name}_base64" in fields:
         if fields.get(name) is not None:
             raise ValueError(f'"{name}" and "{name}_base64" are both given')
-        return _decode_base64(fields[f"{name}_base64"], name)
+        if not isinstance(encoded := fields[f"{name}_base64"], str):
+            raise ValueError(f'"{name}_base64" must be text')
+        return base64.b64decode(encoded, validate=True)
     text = fields.get(name)
     if not isinstance(text, str | None):
         raise ValueError(f'"{name}" must be text or null; write other JSON as text')
@@ -250,12 +235,6 @@ def _bytes(fields: dict[str, Any], name: str) -> bytes | None:
         return None if text is None else text.encode()
     except UnicodeEncodeError:
         raise ValueError(f'"{name}" is not UTF-8 text') from None
-
-
-def _decode_base64(text: Any, name: str) -> bytes:
-    if not isinstance(text, str):
-        raise ValueError(f'"{name}_base64" must be text')
-    return base64.b64decode(text, validate=True)
 
 
 def has_old_record(lines: Lines, retention: RetentionCheck) -> bool:

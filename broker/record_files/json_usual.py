@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from operator import itemgetter
 from typing import Annotated
 
 import msgspec
@@ -59,9 +60,9 @@ def exported_records(lines: Lines) -> NewRecords | None:
     for text in lines.texts:
         if (found := _EXPORTED.fullmatch(text)) is None:
             return None
-        rows.append(found.groups())
+        rows.append(found)
     # No string can contain this separator. So each line gives at least one item, and the counts show if only one.
-    lists = [b"[%b]" % b",\n".join(column) for column in zip(*rows, strict=True)]
+    lists = [b"[%b]" % b",\n".join(map(itemgetter(group), rows)) for group in (1, 2, 3, 4)]
     try:
         partitions, timestamps = map(_NUMBERS.decode, lists[:2])
         keys, values = ([None if each is None else each.encode() for each in _TEXTS.decode(one)] for one in lists[2:])
@@ -75,14 +76,8 @@ def usual_records(lines: Lines) -> NewRecords | None:
     """The records of the lines. None if a line is unusual or wrong."""
     try:
         rows = list(map(_LINES.decode, lines.texts))
-        # Hot path: plain text needs no call.
-        keys = [
-            row.key.encode() if row.key and row.key_base64 is UNSET else _bytes(row.key, row.key_base64) for row in rows
-        ]
-        values = [
-            row.value.encode() if row.value and row.value_base64 is UNSET else _bytes(row.value, row.value_base64)
-            for row in rows
-        ]
+        keys = [_bytes(row.key, row.key_base64) for row in rows]
+        values = [_bytes(row.value, row.value_base64) for row in rows]
         headers = [
             [(each.key, _bytes(each.value, each.value_base64)) for each in row.headers] if row.headers else ()
             for row in rows
@@ -93,21 +88,11 @@ def usual_records(lines: Lines) -> NewRecords | None:
         return None
     if any(row.timestamp and looks_like_seconds(row.timestamp) for row in rows if row.offset is UNSET):
         return None
-    if not _has_each_name_once(lines, rows):
+    if not keeps_all_names(b"".join(lines.texts), msgspec.json.encode(rows)):
         return None
     partitions = [None if row.partition is UNSET else row.partition for row in rows]
     timestamps = [None if row.timestamp is UNSET else row.timestamp for row in rows]
     return NewRecords(lines.numbers, keys, values, headers, partitions, timestamps)
-
-
-def _has_each_name_once(lines: Lines, rows: list[_Line]) -> bool:
-    """False proves nothing. Empties the values of `rows`, because writing them as JSON again would be slow."""
-    values = []
-    for row in rows:
-        if row.value:
-            values.append(row.value)
-            row.value = ""
-    return keeps_all_names(b"".join(lines.texts), msgspec.json.encode(rows) + "".join(values).encode())
 
 
 def usual_timestamps(lines: Sequence[bytes]) -> list[int] | None:

@@ -11,7 +11,6 @@ from itertools import compress, repeat
 from typing import NamedTuple
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.text.printing import count_text
 
 # The most short records in one block. However short a record is, it needs about 150 bytes there.
 BLOCK_LINES_MAX = 8192
@@ -20,8 +19,6 @@ USUAL_LINE_BYTES_MAX = 1024 * 1024
 LINE_BYTES_MAX = 1 << 30
 # More blank lines in a row than these are not an editor's leftovers.
 BLANK_END_LINES_MAX = 100_000
-# Shorter lines are found faster by `bytes.split`, and longer ones by a file object.
-_LONG_LINE_BYTES = 128
 # Old Windows tools end a file with Ctrl-Z.
 BLANK = b" \t\r\n\x1a"
 
@@ -68,7 +65,6 @@ class Layout(NamedTuple):
     and else the levels of lists that begin each of them. A trial skips plain lines, which cannot be wrong."""
 
     escape: str
-    warn: Callable[[str], None]
     content: Content = Content.VALUES
     keeps_blank: bool = False
     list_depth: int | None = None
@@ -87,10 +83,6 @@ class WrongFormat(InvalidLine):
     """The file does not have the format of its reader. It can still be read as plain lines."""
 
 
-class UnreadableLine(InvalidLine):
-    """Reading cannot go on at this line. Unlike other invalid lines, it does not speak against the lines before it."""
-
-
 @dataclass(frozen=True, slots=True)
 class LineLimit:
     """The length above which a line is refused. If it is derived from a `setting`, the refusal names that instead."""
@@ -100,15 +92,7 @@ class LineLimit:
 
     def check(self, number: int, size: int, name: str = "it") -> None:
         if size > self.bytes_max:
-            raise UnreadableLine(number, f"{name} is longer than {self.setting or f'{self.bytes_max} bytes'}")
-
-
-def split_lines(data: bytes) -> list[bytes]:
-    """`data.split(b"\\n")`. A sample of the data chooses the faster way."""
-    if data.count(b"\n", 0, 16 * _LONG_LINE_BYTES) > 16:
-        return data.split(b"\n")
-    lines = list(map(bytes.removesuffix, BytesIO(data), repeat(b"\n")))
-    return [*lines, b""] if data[-1:] in b"\n" else lines
+            raise InvalidLine(number, f"{name} is longer than {self.setting or f'{self.bytes_max} bytes'}")
 
 
 def plain_lines(chunks: Chunks, limit: Callable[[], LineLimit], line_end: bytes = b"\r") -> Iterator[Lines]:
@@ -116,7 +100,8 @@ def plain_lines(chunks: Chunks, limit: Callable[[], LineLimit], line_end: bytes 
     parts: list[bytes] = []  # of a line that is not complete
     count = size = 0
     for data, read_bytes in chunks:
-        lines = split_lines(data)
+        # Like `bytes.split`, but faster for lines of more than 60 bytes.
+        lines = list(map(bytes.removesuffix, BytesIO(data + b"\n"), repeat(b"\n")))
         parts.append(lines[0])
         size += len(lines[0])
         if size > USUAL_LINE_BYTES_MAX:
@@ -131,16 +116,13 @@ def plain_lines(chunks: Chunks, limit: Callable[[], LineLimit], line_end: bytes 
         yield Lines.after(count, [b"".join(parts).removesuffix(line_end)], 0)
 
 
-def without_blanks(blocks: Iterator[Lines], file: str, layout: Layout, *, is_json: bool) -> Iterator[Lines]:
+def without_blanks(blocks: Iterator[Lines], *, is_json: bool) -> Iterator[Lines]:
     """Skip the blank lines at the end. Between lines of JSON, also skip the others, and byte order marks."""
     held: list[Lines] = []
-    first = count = 0
     for lines in blocks:
         texts, end = lines.texts, len(lines.texts)
         if is_json and texts and not (min(texts) >= b"!" and max(texts) < codecs.BOM_UTF8):
             texts = [each.removeprefix(codecs.BOM_UTF8) for each in texts]
-            blank = lines.where([not each.strip(BLANK) for each in texts]).numbers
-            first, count = first or min(blank, default=0), count + len(blank)
             yield lines._replace(texts=texts).where([each.strip(BLANK) for each in texts])
             continue
         while end and not texts[end - 1].strip(BLANK):
@@ -152,6 +134,3 @@ def without_blanks(blocks: Iterator[Lines], file: str, layout: Layout, *, is_jso
             held.append(Lines(lines.numbers[end:], texts[end:], lines.last_number))
             lines = Lines(lines.numbers[:end], texts[:end], held[0].numbers[0] - 1, lines.read_bytes)
         yield lines
-    if count := count + sum(len(each.texts) for each in held):
-        finding = f"{file}, line {first or held[0].numbers[0]}: skipped {count_text(count, 'blank line')}"
-        layout.warn(f"{finding}. If each line is meant as a record, {layout.escape}")

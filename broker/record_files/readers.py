@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from functools import cache
 from itertools import chain
 
-from millstream.broker.client.errors import ClientError, InvalidArgument
+from millstream.broker.client.errors import InvalidArgument
 from millstream.broker.platform.real_time import monotonic_s
 from millstream.broker.record_files.csv_rows import CsvRows
 from millstream.broker.record_files.json_documents import DOCUMENT_BYTES_MAX, JsonDocuments, json_end
@@ -62,7 +62,7 @@ def read_lines(
     """Read a file or standard input. Yields records as soon as they are complete.
 
     `limit` is called at the first line that is unusually long, and `before_wait` whenever a pipe is slow.
-    Raises InvalidLine, or ClientError if the file cannot be read."""
+    Raises InvalidLine, or InvalidArgument if the file cannot be read."""
     return _read(_parts(file, before_wait), file, layout, cache(limit))
 
 
@@ -103,17 +103,16 @@ def _chosen(
         is_json, first = bool(_opens_json(head.lstrip(skipped))), head.lstrip(skipped).partition(b"\n")[0].strip()
     if is_json:
         return JsonDocuments(layout, suffix).read(plain_lines(chunks, lambda: LineLimit(DOCUMENT_BYTES_MAX)))
-    head, chunks = _peek(chunks, lambda head: file is None or b"\n" in head)
-    if file is not None and b"\n" not in head and b"\r" in head.rstrip(b"\r"):
-        raise WrongFormat(1, "all lines end with a carriage return: convert the file with tr '\\r' '\\n'")
-    if layout.is_trial and not is_table:
+    if is_table:
+        head, chunks = _peek(chunks, lambda head: b"\n" in head)
+        if b"\n" not in head and b"\r" in head.rstrip(b"\r"):
+            raise WrongFormat(1, "all rows end with a carriage return: convert the file with tr '\\r' '\\n'")
+    elif layout.is_trial:
         return iter(())
     blocks = CsvRows(suffix).read(plain_lines(chunks, limit, b"")) if is_table else plain_lines(chunks, limit)
     if file is None or layout.keeps_blank:
         return blocks
-    return without_blanks(
-        blocks, file, layout, is_json=first.startswith((b"[", b"{")) and json_end(first) == len(first)
-    )
+    return without_blanks(blocks, is_json=first.startswith((b"[", b"{")) and json_end(first) == len(first))
 
 
 def _opens_json(head: bytes) -> bool | None:
@@ -141,13 +140,10 @@ def _shows_encoding(head: bytes) -> bool:
 def _as_utf8(chunks: Chunks, encoding: str, errors: str) -> Chunks:
     decoder, number = codecs.getincrementaldecoder(encoding)(errors), 1
     for data, size in chain(chunks, [(b"", 0)] if errors == "strict" else []):
-        state = decoder.getstate()
         try:
             text = decoder.decode(data, final=not size)
-        except UnicodeDecodeError:
-            decoder.setstate(state)
-            decoder.errors = "replace"
-            text = decoder.decode(data, final=not size).partition("\N{REPLACEMENT CHARACTER}")[0]
+        except UnicodeDecodeError as error:
+            text = error.object[: error.start].decode(error.encoding).removeprefix("\N{BYTE ORDER MARK}")
             yield text.encode(), size
             reason = f"it has damaged characters of {encoding.upper()}: save it as UTF-8"
             raise WrongFormat(number + text.count("\n"), reason) from None
@@ -157,18 +153,10 @@ def _as_utf8(chunks: Chunks, encoding: str, errors: str) -> Chunks:
 
 def _parts(file: str | None, before_wait: Callable[[], None]) -> Iterator[bytes]:
     try:
-        if file is not None and os.path.isdir(file):
-            raise InvalidArgument(f"cannot read {file}: it is a directory")
-        descriptor = sys.stdin.fileno() if file is None else os.open(file, os.O_RDONLY)
+        with open(sys.stdin.fileno() if file is None else file, "rb", closefd=file is not None) as opened:
+            yield from _gathered(opened.fileno(), before_wait)
     except OSError as error:
-        raise InvalidArgument(f"cannot read {file}: {error.strerror}") from None
-    try:
-        yield from _gathered(descriptor, before_wait)
-    except OSError as error:  # for example a directory, which can be opened but not read
-        raise ClientError(f"cannot read {file or 'standard input'}: {error.strerror}") from None
-    finally:
-        if file is not None:
-            os.close(descriptor)
+        raise InvalidArgument(f"cannot read {file or 'standard input'}: {error.strerror}") from None
 
 
 def _gathered(descriptor: int, before_wait: Callable[[], None]) -> Iterator[bytes]:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from millstream.broker.client.new_records import NewRecords
 from millstream.broker.record_files.csv_rows import CSV_COLUMNS
 from millstream.broker.record_files.json_documents import are_documents, json_end
+from millstream.broker.record_files.json_import import is_exported
 from millstream.broker.record_files.lines import InvalidLine, Lines
 from millstream.broker.record_files.parsing import Encoders, Reporter
 from millstream.broker.text.printing import unescaped
@@ -66,13 +67,9 @@ class ValueParser:
         return NewRecords(numbers, keys, values, [()] * len(numbers), nothing, nothing)
 
     def _check_export(self, number: int, line: bytes) -> None:
-        if b'"offset"' in line or b'"Offset"' in line:
-            # Imported late: it loads a parser of JSON.
-            from millstream.broker.record_files.json_import import is_exported
-
-            if is_exported(line):
-                reason = "it is an exported record, but would become a value. The format json keeps its key and headers"
-                self._reporter.doubt(number, reason)
+        if is_exported(line):
+            reason = "it is an exported record, but would become a value. The format json keeps its key and headers"
+            self._reporter.doubt(number, reason)
         if line.replace(b'"', b"") == _CSV_HEADING:
             reason = "each row of this CSV download would become a value. To keep keys and headers, download JSON lines"
             self._reporter.doubt(number, reason)

@@ -206,7 +206,7 @@ def _parsed(
     )
     placement = Placement(partitions, Wish(file.partitioner, file.is_as_written, note, is_compacted=compacts))
     parse = placing(file.format.parser(reporter, encoders, ValueRules(file.key_separator)), placement)
-    layout = Layout(_ESCAPE, warn, file.format.content(file.key_separator), list_depth=encoders.list_depth)
+    layout = Layout(_ESCAPE, file.format.content(file.key_separator), list_depth=encoders.list_depth)
     count = size_bytes = 0
     try:
         for lines in read_lines(file.path, layout if escape else None, lambda: LineLimit(FILE_BYTES_MAX)):
@@ -219,9 +219,11 @@ def _parsed(
                 require_partitions(records, partitions)
                 yield valid, records
     except InvalidLine as error:
-        if isinstance(error, WrongFormat) and layout.content is not Content.WHOLE_RECORDS:
-            refuse(error)  # the topic may have been filled with the file's plain lines
+        reason = str(error).replace(f"schema {NO_ID}:", "schema:")
+        # An earlier release may have filled the topic with the file's plain lines, or with values that are refused now.
+        if any(encoders) or (isinstance(error, WrongFormat) and layout.content is not Content.WHOLE_RECORDS):
+            refuse(InvalidLine(error.number, reason))
             return
-        raise SetupError(Place(file.path, error.number), str(error).replace(f"schema {NO_ID}:", "schema:")) from None
+        raise SetupError(Place(file.path, error.number), reason) from None
     except ClientError as error:
         raise SetupError(file.place, str(error)) from None

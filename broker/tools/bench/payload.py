@@ -113,8 +113,7 @@ def read_lines(path: str, is_as_written: bool = False) -> list[bytes]:
         raise BenchError(f"--payload-file {path} must be a regular file, because each load generator process reads it")
     lines: list[bytes] = []
     size_bytes = 0
-    # Warnings would be repeated by each process, and concern single values, which do not change a measurement.
-    layout = None if is_as_written else Layout("add --as-written", warn=lambda warning: None)
+    layout = None if is_as_written else Layout("add --as-written")
     try:
         blocks = read_blocks(path, layout, lambda: LineLimit(FILE_BYTES_MAX))
         for line in (text for block in blocks for text in block.texts):

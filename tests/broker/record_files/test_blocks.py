@@ -63,7 +63,7 @@ def test_records_of_a_pipe_are_yielded_before_the_reader_waits(monkeypatch, firs
     with open(read_end) as pipe:
         monkeypatch.setattr(sys, "stdin", pipe)
         os.write(write_end, first)
-        for lines in read_lines(None, Layout("", pytest.fail), before_wait=write_more):
+        for lines in read_lines(None, Layout(""), before_wait=write_more):
             events += lines.texts
 
     assert events == [texts[0], "wait", texts[1], "wait", texts[2]]

@@ -11,7 +11,7 @@ from support.record_lines import block_of
 from millstream.broker.record_files.json_export import json_lines, plain_field
 from millstream.broker.record_files.json_import import JsonParser
 from millstream.broker.record_files.json_usual import exported_records, usual_records
-from millstream.broker.record_files.lines import InvalidLine, split_lines
+from millstream.broker.record_files.lines import InvalidLine
 from millstream.broker.record_files.parsing import NO_SCHEMAS, Reporter
 from millstream.broker.record_files.templates import Block, no_schema
 from millstream.broker.text.exact_json import (
@@ -102,11 +102,6 @@ def test_export_with_any_text_takes_the_path_for_exports():
     assert [row[1:] for row in rows_of(exported_records(block_of(*lines)))] == [
         (each.key, each.value, each.headers, 2, each.timestamp) for each in records
     ]
-
-
-@given(st.lists(st.sampled_from([b"\n", b"\r", b"a", b"long" * 100])).map(b"".join))
-def test_lines_of_any_length_are_split_alike(data):
-    assert split_lines(data) == data.split(b"\n")
 
 
 @pytest.mark.parametrize(

@@ -42,7 +42,7 @@ def outcome(pieces, name, content):
     """The numbers and texts of the records, and then the refusal, if there is one."""
     found = []
     try:
-        for lines in _read(iter(pieces), name, Layout("", lambda warning: None, content), LineLimit):
+        for lines in _read(iter(pieces), name, Layout("", content), LineLimit):
             found += zip(lines.numbers, lines.texts, strict=True)
     except InvalidLine as error:
         found.append((error.number, str(error)))

@@ -17,7 +17,7 @@ import pytest
 from millstream.broker.record_files import json_documents
 from millstream.broker.record_files.csv_rows import ROW_BYTES_MAX
 from millstream.broker.record_files.formats import InputFormat
-from millstream.broker.record_files.lines import Layout
+from millstream.broker.record_files.lines import Layout, Lines
 from millstream.broker.record_files.parsing import NO_SCHEMAS
 from millstream.broker.record_files.readers import CHUNK_BYTES, read_lines
 from millstream.broker.setup.description import Place, RecordsFile
@@ -130,7 +130,7 @@ def test_comments_without_indented_json_are_records(saved, text):
 def test_indented_values_keep_their_bytes_and_each_has_its_own_line_number(saved):
     file = saved(b'[\n 1.10, "\xe9\xc3\xa0", {\n "a":\n 1e999\n },\n 4\n]')
 
-    blocks = list(read_lines(file.path, Layout("", print)))
+    blocks = list(read_lines(file.path, Layout("")))
 
     assert [text for each in blocks for text in each.texts] == [b"1.10", b'"\xe9\xc3\xa0"', b'{"a":1e999}', b"4"]
     assert [number for each in blocks for number in each.numbers] == [2, 3, 4, 6]
@@ -149,6 +149,16 @@ def test_indented_json_that_is_too_large_for_the_memory_is_refused(saved, monkey
 
     assert "line 1: above 1 MiB" in refusal(saved(json.dumps(["a" * 1000] * 2000, indent=1)))
     assert not refusal(saved((json.dumps(["a" * 1000] * 200, indent=1) + "\n") * 10))
+
+
+def test_large_indented_list_is_not_parsed_again_after_each_block():
+    item = [b" {", b'  "a": "%b"' % (b"x" * 100_000), b" }"]
+    texts = [[b"[", *item], *[[b" ,", *item]] * 99, [b"]"]]
+
+    blocks = list(json_documents.JsonDocuments(Layout(""), ".json").read(Lines.after(0, each, 0) for each in texts))
+
+    assert sum(len(each.texts) for each in blocks) == 100
+    assert len(blocks) < 20  # each parse yields one
 
 
 REFUSED = {
@@ -200,17 +210,13 @@ def warnings(file):
 
 
 @pytest.mark.parametrize(
-    ("text", "found", "warning"),
-    [
-        ("{}\n\n \n\ufeff{}\n\n", [b"{}", b"{}"], "line 2: skipped 3 blank lines"),
-        ("a\n\nb\n \n", [b"a", b"", b"b"], "line 4: skipped 1 blank line"),
-    ],
+    ("text", "found"),
+    [("{}\n\n \n\ufeff{}\n\n", [b"{}", b"{}"]), ("a\n\nb\n \n", [b"a", b"", b"b"]), ("1%\r9%\r", [b"1%\r9%"])],
 )
-def test_one_warning_names_the_blank_lines_that_a_text_file_loses(saved, text, found, warning):
+def test_text_file_loses_only_its_blank_end_and_blank_lines_between_json(saved, text, found):
     file = saved(text, "r.txt")
 
-    assert values(file) == found
-    assert [each[: len(warning)] for each in warnings(file)] == [warning]
+    assert (values(file), warnings(file), refusal(file)) == (found, [], "")
 
 
 @pytest.mark.parametrize(
@@ -255,12 +261,13 @@ def refusal(file):
         ("r.json", "2026-01-31\n", "line 1: the JSON is not valid"),
         ("r.json", "[" * 100_000, "line 1: the JSON is nested too deeply"),
         ("r.txt", '{\n  _id: ObjectId("7")\n}\n', "line 1: the JSON is not valid"),
-        ("r.txt", "a\rb\r", "line 1: all lines end with a carriage return"),
+        ("r.csv", "a\rb\r", "line 1: all rows end with a carriage return"),
         ("r.csv", '1,"a\n2,b\n', "line 1: a quoted cell is not closed"),
         ("r.csv", '1,"a\n2,"b\n', "line 1: a quoted cell is not closed"),
         ("r.csv", '1,a\n2,"b', "line 2: a quoted cell is not closed"),
         ("r.tsv", '1\t"a\nb', "line 1: a quoted cell is not closed"),
         ("r.txt", "a\n\ud800b\n".encode("utf-16", "surrogatepass"), "line 2: it has damaged characters"),
+        ("r.txt", "\ufeffa\n\udc00b\n".encode("utf-32-be", "surrogatepass"), "line 2: it has damaged characters"),
         ("r.txt", "a\nbc".encode("utf-16")[:-1], "line 2: it has damaged characters"),
     ],
     ids=lambda each: str(each)[:30],
@@ -309,7 +316,7 @@ def test_quotation_marks_far_apart_are_no_cell(saved):
 
 
 def test_blank_last_line_stays_for_tombstones(saved):
-    layout = Layout("", pytest.fail, keeps_blank=True)
+    layout = Layout("", keeps_blank=True)
 
     assert [text for each in read_lines(saved("{}\n\n").path, layout) for text in each.texts] == [b"{}", b""]
 

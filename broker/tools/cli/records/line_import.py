@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 
 from millstream.broker.client.errors import ClientError, Unreachable
 from millstream.broker.client.new_records import NewRecords
 from millstream.broker.client.producer import MissingPartition, RecordsRefused
 from millstream.broker.operations.imports import Import
-from millstream.broker.record_files.lines import InvalidLine, Lines, UnreadableLine
+from millstream.broker.record_files.lines import InvalidLine, Lines
 from millstream.broker.tools.cli.output import counted, say
 from millstream.broker.tools.cli.records.interrupts import Interrupts, ended_like_ctrl_c
 
@@ -32,9 +32,8 @@ class LineImport:
     def check(self, blocks: Iterable[Lines]) -> None:
         """Read a file without writing it, so that what refuses the file as a whole does so before the first record."""
         try:
-            with suppress(UnreadableLine):  # `write` stops at this line, and says how to continue
-                for _ in blocks:
-                    pass
+            for _ in blocks:
+                pass
         except InvalidLine as error:
             raise self._stopped(error) from None
 

@@ -15,6 +15,7 @@ import typer
 from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.operations.old_records import RetentionCheck, TooOld
+from millstream.broker.record_files.json_import import has_old_record
 from millstream.broker.record_files.lines import LINE_BYTES_MAX, InvalidLine, Layout, LineLimit, Lines
 from millstream.broker.record_files.parsing import Parser, parsed
 from millstream.broker.record_files.readers import read_lines
@@ -46,7 +47,7 @@ class Source:
         return stat.S_ISREG(mode) and not self.value_files
 
     def trial(self, parse: Parser, retention: RetentionCheck | None) -> Iterator[Lines]:
-        """Read a regular file in advance, without warnings. `retention` is for lines of JSON.
+        """Read a regular file in advance. `retention` is for lines of JSON.
 
         Only a file with old records is parsed in advance, because their partitions decide whether they stay."""
         has_old, are_verbatim = False, set()
@@ -54,8 +55,6 @@ class Source:
             for lines in self._trial_lines(retention):
                 are_verbatim.add(lines.is_verbatim)
                 if retention is not None and not has_old:
-                    from millstream.broker.record_files.json_import import has_old_record
-
                     has_old = has_old_record(self._without_skipped(lines), retention)
                 yield lines
         if are_verbatim == {True}:
@@ -67,7 +66,7 @@ class Source:
                 yield from (lines for lines, _ in blocks)
 
     def _trial_lines(self, retention: RetentionCheck | None) -> Iterator[Lines]:
-        layout = self.layout and self.layout._replace(warn=lambda sentence: None, is_trial=True)
+        layout = self.layout and self.layout._replace(is_trial=True)
         return read_lines(self.file, layout, self.limit) if layout or retention else iter(())
 
     @contextmanager

@@ -48,7 +48,7 @@ def test_short_lines_are_not_kept_as_objects():
 @pytest.mark.exhaustive
 def test_short_lines_are_checked_in_small_blocks():
     text = b"ab\n" * 90_000
-    layout = Layout("", print)
+    layout = Layout("")
 
     count, peak_bytes = with_peak_bytes(lambda: sum(len(each.texts) for each in lines_of(text, "lines.txt", layout)))
 

@@ -108,11 +108,12 @@ def test_warning_of_produce_names_the_first_line(command, url, topic):
     assert "(first in line 3)" in command("produce", topic, "-r", url, lines='{"total": 1}\n\n' + DOUBTFUL * 2).err
 
 
-def test_wrong_seed_data_does_not_stop_a_node_whose_topic_is_filled(tmp_path):
+@pytest.mark.parametrize("lines", [WRONG, "140\n"])
+def test_wrong_seed_data_does_not_stop_a_node_whose_topic_is_filled(tmp_path, lines):
     file = set_up(tmp_path, "orders", DOUBTFUL)
     settings = {"schema.registry.enable": "true", "schema.registry.port": "0", "setup.file": str(file)}
     with BrokerProcess(tmp_path, settings) as broker:
-        set_up(tmp_path, "orders", WRONG)
+        set_up(tmp_path, "orders", lines)
     assert "line 1: the field 'at' of the value is stored" in broker.log_path.read_text()
 
     with BrokerProcess(tmp_path, settings) as broker, connected(broker.bootstrap) as client:

@@ -191,7 +191,7 @@ def test_json_is_valid_and_equal_on_a_terminal_of_any_encoding(encoding, monkeyp
 
 
 def test_error_names_the_directory_when_lines_are_read_from_one(tmp_path: Path) -> None:
-    with pytest.raises(ClientError, match=f"cannot read {tmp_path}: it is a directory"):
+    with pytest.raises(ClientError, match=f"cannot read {tmp_path}: Is a directory"):
         list(read_lines(str(tmp_path), None))
 
 
