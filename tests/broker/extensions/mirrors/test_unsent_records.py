@@ -17,8 +17,11 @@ from millstream.broker.client.mirrors import (
     AlterMirror,
     CreateMirror,
     DeleteMirror,
+    MirrorStatus,
     Outcome,
+    PartitionStatus,
     SkipRecords,
+    TopicStatus,
     describe_mirror,
     send_command,
 )
@@ -27,6 +30,7 @@ from millstream.broker.client.topics import delete_topics
 from millstream.broker.cluster import write_first_features
 from millstream.broker.extensions.admin.mirror_metrics import mirror_families, read_mirrors
 from millstream.broker.extensions.admin.node_metrics import health_families
+from millstream.broker.extensions.mirrors.commands.commands import unsent_count
 from millstream.broker.metadata import METADATA_VERSION, SentOffsets, SentOffsetsRecord, SentProgress
 from millstream.broker.metadata_log import append_as_only_voter
 from millstream.broker.network.releases import BASE_LEVEL
@@ -274,6 +278,16 @@ def test_records_wait_for_the_slowest_mirror_until_it_is_deleted(site, centre, t
     assert outcome.messages == ["Not sent: 1 of the records. Without the mirror, they expire as usual."]
     wait_until(lambda: is_empty(site, TOPIC))
     assert list(site.services.metadata.image.sent_offsets) == ["up"]
+
+
+@pytest.mark.parametrize(
+    ("node_id", "lags", "count"), [(1, [0, 2], 2), (1, [], 0), (1, [2, None], None), (-1, [], None)]
+)
+def test_unsent_records_are_unknown_while_a_node_does_not_answer(node_id, lags, count):
+    found = [PartitionStatus(index, "", lag=lag) for index, lag in enumerate(lags)]
+    status = MirrorStatus("up", node_id=node_id, topics=[TopicStatus(TOPIC, "", "", found)])
+
+    assert unsent_count(status) == count
 
 
 @pytest.mark.exhaustive
