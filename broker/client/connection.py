@@ -265,6 +265,8 @@ def _dial(address: Address, timeout_s: float) -> socket.socket:
 def _encrypted(connected: socket.socket, context: ssl.SSLContext, address: Address) -> socket.socket:
     try:
         return context.wrap_socket(connected, server_hostname=certificate_name(address[0]))
+    except TimeoutError:
+        raise TimedOut(f"the broker at {_text(address)} did not respond in time") from None
     except OSError as error:
         reason = getattr(error, "verify_message", None) or getattr(error, "reason", None) or str(error)
         is_answer = isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError | ssl.SSLSyscallError)

@@ -33,7 +33,7 @@ class LoginRefused(ClientError):
 
 
 class HandshakeCut(ClientError):
-    """The TLS handshake got no answer. The link may be down, or the listener may have no TLS."""
+    """The connection ended during the TLS handshake. The link may be down, or the listener may have no TLS."""
 
 
 class Unreachable(ClientError):

@@ -41,7 +41,10 @@ def log_directories(client: Client, node_id: int) -> Directories:
     response = client.broker(node_id).send(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse)
     # Before v3, a response without directories means that the request was denied.
     code = response.error_code or (ErrorCode.NONE if response.results else ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
-    check(code, None, about=f"cannot read the sizes of the partitions on node {node_id}")
+    why = (
+        "this needs the DESCRIBE permission for the cluster" if code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED else None
+    )
+    check(code, why, about=f"cannot read the sizes of the partitions on node {node_id}")
     return response.results
 
 

@@ -100,4 +100,4 @@ def test_bench_runs_with_permissions_for_only_its_usual_topic(call, tmp_path):
 
 
 def test_sizes_are_refused_without_the_permission_for_the_cluster(call):
-    assert "CLUSTER_AUTHORIZATION_FAILED" in call("alice", ["kafka-log-dirs", "--describe"], code=1)
+    assert "DESCRIBE permission for the cluster" in call("alice", ["kafka-log-dirs", "--describe"], code=1)
