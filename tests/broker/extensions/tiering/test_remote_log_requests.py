@@ -11,9 +11,17 @@ from support.tiering.tiered_node import FIRST_TIMESTAMP, RECORDS, TOPIC, TieredN
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.extensions.admin.unread_times import UnreadTimes
 from millstream.broker.handlers import fetch, list_offsets, offset_for_leader_epoch
+from millstream.broker.network.request import RequestContext, Session
+from millstream.protocol import ApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
-from millstream.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from millstream.protocol.messages.list_offsets import (
+    EARLIEST,
+    LATEST,
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsTopic,
+)
 from millstream.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,
     OffsetForLeaderPartition,
@@ -164,3 +172,14 @@ def test_old_client_gets_records_in_its_format() -> None:
     with tiered_node() as tiered:
         messages = read_message_set(fetched(tiered, 0, version=3).records or b"", decompressed_bytes_max=1 << 20)
         assert messages.records[0].value == b"0"
+
+
+def test_each_earliest_offset_has_its_own_step_because_it_depends_on_all_remote_segments() -> None:
+    async def count_steps(timestamp: int) -> int:
+        topic = ListOffsetsTopic(name=TOPIC, partitions=[ListOffsetsPartition(timestamp=timestamp)])
+        context = RequestContext(ApiKey.LIST_OFFSETS, 7, 1, Session("PLAINTEXT", "127.0.0.1"))
+        request = ListOffsetsRequest(replica_id=-1, topics=[topic])
+        return len(list(list_offsets.handle(tiered.node.services, context, request)))
+
+    with tiered_node() as tiered:
+        assert tiered.node.metadata.run(count_steps(EARLIEST)) == tiered.node.metadata.run(count_steps(LATEST)) + 1
