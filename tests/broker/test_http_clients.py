@@ -302,7 +302,9 @@ def test_health_command_imports_no_http_library():
         "print(check('127.0.0.1', int(sys.argv[1])), *{'h11', 'http.client', 'ssl'} & set(sys.modules))"
     )
     with serving(answer()) as server:
-        assert subprocess.check_output([sys.executable, "-c", code, str(server.server_port)], text=True) == "0\n"
+        printed = subprocess.check_output([sys.executable, "-c", code, str(server.server_port)], text=True)
+
+    assert printed == f"The node at 127.0.0.1:{server.server_port} serves clients.\n0\n"
 
 
 @pytest.mark.slow
