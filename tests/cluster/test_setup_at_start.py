@@ -169,10 +169,16 @@ def test_command_of_cluster_run_finds_the_file_and_the_variable_applied(file):
     assert outcome.returncode == 0, outcome.stdout + outcome.stderr
 
 
+def write_doubtful_time(file):
+    (file.parent / "numbers.txt").write_text("1700000000")
+    (file.parent / "time.avsc").write_text('{"type": "long", "logicalType": "timestamp-millis"}')
+    file.write_text("{topics: {orders: {records: numbers.txt}}, schemas: {orders-value: time.avsc}}")
+
+
 def test_cluster_run_prints_warnings_apart_from_the_output_of_its_command(file):
-    file.write_text("topics: {orders: {records: numbers.txt}}")
-    (file.parent / "numbers.txt").write_text("1\n\n\n")
-    command = [sys.executable, "-m", "millstream", "cluster", "run", "--setup", str(file), "--", "echo", "done"]
+    write_doubtful_time(file)
+    command = [sys.executable, "-m", "millstream", "cluster", "run", "--setup", str(file)]
+    command += ["--set", "schema.registry.enable=true", "--", "echo", "done"]
 
     outcome = subprocess.run(command, capture_output=True, text=True)
 
@@ -183,11 +189,11 @@ def test_cluster_run_prints_warnings_apart_from_the_output_of_its_command(file):
 
 
 def test_cluster_start_prints_warnings_apart_from_its_json(file, tmp_path):
-    file.write_text("topics: {orders: {records: numbers.txt}}")
-    (file.parent / "numbers.txt").write_text("1\n\n\n")
+    write_doubtful_time(file)
     command = [sys.executable, "-m", "millstream", "cluster", "start", "--setup", str(file), "--nodes", "1", "--json"]
     command += ["--data", str(tmp_path / "cluster"), "--port", str(free_run_of_ports(2)), "--set", "num.io.threads=4"]
     command += ["--set", f"admin.port={free_ports(1)[0]}"]
+    command += ["--set", "schema.registry.enable=true", "--set", "schema.registry.port=0"]
 
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=PIPE, stderr=PIPE, text=True) as process:
         ready = process.stdout.readline()

@@ -88,7 +88,7 @@ def test_commands_inside_cluster_run_reach_its_cluster_and_registry(real, tmp_pa
     output = subprocess.check_output(command, cwd=tmp_path, text=True)
 
     assert "create schema prices-value" in output
-    assert '"tea"\nnode 1 was killed' in output
+    assert '"tea"\nThe node at 127.0.0.1:' in output and " serves clients.\nnode 1 was killed" in output
 
 
 @pytest.mark.exhaustive
