@@ -11,6 +11,7 @@ from itertools import compress, repeat
 from typing import NamedTuple
 
 from millstream.broker.client.errors import ClientError
+from millstream.broker.text.printing import count_text
 
 # The most short records in one block. However short a record is, it needs about 150 bytes there.
 BLOCK_LINES_MAX = 8192
@@ -69,6 +70,7 @@ class Layout(NamedTuple):
     keeps_blank: bool = False
     list_depth: int | None = None
     is_trial: bool = False
+    warn: Callable[[str], None] = lambda sentence: None
 
 
 class InvalidLine(ClientError):
@@ -116,13 +118,16 @@ def plain_lines(chunks: Chunks, limit: Callable[[], LineLimit], line_end: bytes 
         yield Lines.after(count, [b"".join(parts).removesuffix(line_end)], 0)
 
 
-def without_blanks(blocks: Iterator[Lines], *, is_json: bool) -> Iterator[Lines]:
+def without_blanks(blocks: Iterator[Lines], file: str, layout: Layout, *, is_json: bool) -> Iterator[Lines]:
     """Skip the blank lines at the end. Between lines of JSON, also skip the others, and byte order marks."""
     held: list[Lines] = []
+    first = count = 0
     for lines in blocks:
         texts, end = lines.texts, len(lines.texts)
         if is_json and texts and not (min(texts) >= b"!" and max(texts) < codecs.BOM_UTF8):
             texts = [each.removeprefix(codecs.BOM_UTF8) for each in texts]
+            blank = lines.where([not each.strip(BLANK) for each in texts]).numbers
+            first, count = first or min(blank, default=0), count + len(blank)
             yield lines._replace(texts=texts).where([each.strip(BLANK) for each in texts])
             continue
         while end and not texts[end - 1].strip(BLANK):
@@ -134,3 +139,6 @@ def without_blanks(blocks: Iterator[Lines], *, is_json: bool) -> Iterator[Lines]
             held.append(Lines(lines.numbers[end:], texts[end:], lines.last_number))
             lines = Lines(lines.numbers[:end], texts[:end], held[0].numbers[0] - 1, lines.read_bytes)
         yield lines
+    if count := count + sum(len(each.texts) for each in held):
+        finding = f"{file}, line {first or held[0].numbers[0]}: skipped {count_text(count, 'blank line')}"
+        layout.warn(f"{finding}. If each line is meant as a record, {layout.escape}")

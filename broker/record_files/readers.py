@@ -112,7 +112,8 @@ def _chosen(
     blocks = CsvRows(suffix).read(plain_lines(chunks, limit, b"")) if is_table else plain_lines(chunks, limit)
     if file is None or layout.keeps_blank:
         return blocks
-    return without_blanks(blocks, is_json=first.startswith((b"[", b"{")) and json_end(first) == len(first))
+    is_json = first.startswith((b"[", b"{")) and json_end(first) == len(first)
+    return without_blanks(blocks, file, layout, is_json=is_json)
 
 
 def _opens_json(head: bytes) -> bool | None:

@@ -206,7 +206,7 @@ def _parsed(
     )
     placement = Placement(partitions, Wish(file.partitioner, file.is_as_written, note, is_compacted=compacts))
     parse = placing(file.format.parser(reporter, encoders, ValueRules(file.key_separator)), placement)
-    layout = Layout(_ESCAPE, file.format.content(file.key_separator), list_depth=encoders.list_depth)
+    layout = Layout(_ESCAPE, file.format.content(file.key_separator), list_depth=encoders.list_depth, warn=warn)
     count = size_bytes = 0
     try:
         for lines in read_lines(file.path, layout if escape else None, lambda: LineLimit(FILE_BYTES_MAX)):

@@ -210,13 +210,18 @@ def warnings(file):
 
 
 @pytest.mark.parametrize(
-    ("text", "found"),
-    [("{}\n\n \n\ufeff{}\n\n", [b"{}", b"{}"]), ("a\n\nb\n \n", [b"a", b"", b"b"]), ("1%\r9%\r", [b"1%\r9%"])],
+    ("text", "found", "skipped"),
+    [
+        ("{}\n\n \n\ufeff{}\n\n", [b"{}", b"{}"], ["line 2: skipped 3 blank lines"]),
+        ("a\n\nb\n \n", [b"a", b"", b"b"], ["line 4: skipped 1 blank line"]),
+        ("1%\r9%\r", [b"1%\r9%"], []),
+    ],
 )
-def test_text_file_loses_only_its_blank_end_and_blank_lines_between_json(saved, text, found):
+def test_one_warning_names_the_blank_lines_that_a_text_file_loses(saved, text, found, skipped):
     file = saved(text, "r.txt")
 
-    assert (values(file), warnings(file), refusal(file)) == (found, [], "")
+    assert (values(file), refusal(file)) == (found, "")
+    assert [each.partition(".")[0] for each in warnings(file)] == skipped
 
 
 @pytest.mark.parametrize(

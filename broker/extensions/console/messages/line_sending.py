@@ -162,7 +162,7 @@ def _records(
 ) -> tuple[Records, _Source | None]:
     """The messages. If they are imported as a download, also the topic that they come from."""
     is_as_written, separator = is_checked(form, "as_written"), form.get("key_separator") or None
-    lines = _lines(b"" if text.isspace() else text, form, encoders)
+    lines = _lines(b"" if text.isspace() else text, form, encoders, warn)
     kind = InputFormat(form.get("format") or InputFormat.VALUE)
     # The first line decides, so that a download with a cut or damaged line is refused.
     is_download = bool(lines) and is_exported(next(iter(lines)).texts[0])
@@ -208,13 +208,13 @@ def _rows(records: Records) -> Iterator[NewRecord]:
     return (row for block in records for row in block.rows())
 
 
-def _lines(text: bytes, form: Mapping[str, str], encoders: Encoders) -> _Packed[Lines]:
+def _lines(text: bytes, form: Mapping[str, str], encoders: Encoders, warn: Warn) -> _Packed[Lines]:
     """The lines that are messages. Raises HttpError."""
     if is_checked(form, "as_written"):
         return _Packed(Lines, lines_of(text, "", None))
     content = InputFormat(form.get("format") or InputFormat.VALUE).content(form.get("key_separator") or None)
     keeps_blank = not text.removeprefix(codecs.BOM_UTF8).lstrip().startswith((b"[", b"{"))
-    layout = Layout(_ESCAPE, content, keeps_blank, encoders.list_depth)
+    layout = Layout(_ESCAPE, content, keeps_blank, encoders.list_depth, warn=warn)
     with _naming_the_line():
         blocks = lines_of(text, form.get("file_name") or "the text", layout)
         return _Packed(Lines, (block.where(block.texts) for block in blocks))

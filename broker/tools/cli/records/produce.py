@@ -228,7 +228,7 @@ def produce(
     if is_other_tool and format is not InputFormat.JSON:
         content = Content.LINES
     keeps_blank = tombstones or (encoders.value is not None and encoders.value.is_for_text)
-    layout = None if as_written else Layout(AS_WRITTEN, content, keeps_blank, encoders.list_depth)
+    layout = None if as_written else Layout(AS_WRITTEN, content, keeps_blank, encoders.list_depth, warn=warn)
     started_s = time.monotonic()
     with needing(client, "WRITE", topic, ["--producer", "--topic", topic]):
         _require_topic(client, topic)

@@ -47,7 +47,7 @@ class Source:
         return stat.S_ISREG(mode) and not self.value_files
 
     def trial(self, parse: Parser, retention: RetentionCheck | None) -> Iterator[Lines]:
-        """Read a regular file in advance. `retention` is for lines of JSON.
+        """Read a regular file in advance, without warnings. `retention` is for lines of JSON.
 
         Only a file with old records is parsed in advance, because their partitions decide whether they stay."""
         has_old, are_verbatim = False, set()
@@ -66,7 +66,7 @@ class Source:
                 yield from (lines for lines, _ in blocks)
 
     def _trial_lines(self, retention: RetentionCheck | None) -> Iterator[Lines]:
-        layout = self.layout and self.layout._replace(is_trial=True)
+        layout = self.layout and self.layout._replace(warn=lambda sentence: None, is_trial=True)
         return read_lines(self.file, layout, self.limit) if layout or retention else iter(())
 
     @contextmanager
