@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import signal
 import subprocess
 import sys
@@ -74,7 +75,9 @@ class Running:
 
 
 @pytest.fixture
-def running(tmp_path: Path) -> Iterator[Running]:
+def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Running]:
+    (tmp_path / "tmp").mkdir()
+    monkeypatch.setenv("TMPDIR", str(tmp_path / "tmp"))  # commands can find no other cluster by its address
     cluster = Running(tmp_path / "cluster")
     yield cluster
     if cluster.process.poll() is None:
@@ -140,6 +143,66 @@ def test_nodes_exit_when_the_process_that_started_them_is_killed(running: Runnin
     running.process.wait(PATIENCE_S)
     for pid in nodes:
         wait_until_ended(pid, deadline_s=PATIENCE_S)
+
+
+def kill_from(directory: Path, bootstrap: str, *options: str, command: str = "kill") -> str:
+    """What the command prints for node 1, with `directory` as the working directory."""
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("MILLSTREAM_")}
+    done = subprocess.run(
+        [sys.executable, "-m", "millstream", "cluster", command, "1", *options],
+        cwd=directory,
+        env=environment | {"KAFKA_BOOTSTRAP_SERVERS": bootstrap},
+        capture_output=True,
+        text=True,
+        timeout=PATIENCE_S,
+    )
+    return done.stdout + done.stderr
+
+
+@pytest.mark.exhaustive
+def test_cluster_is_found_by_its_address_even_while_that_node_is_down(running: Running, tmp_path: Path) -> None:
+    assert kill_from(tmp_path, running.ready["bootstrap"]) == "node 1 was killed\n"
+    assert kill_from(tmp_path, f"localhost:{running.port}", command="start-node") == "node 1 is ready\n"
+
+    assert running.end() == 0
+    assert list((tmp_path / "tmp").iterdir()) == []
+
+
+@pytest.mark.exhaustive
+def test_cluster_is_left_alone_when_the_command_may_mean_another(running: Running, tmp_path: Path) -> None:
+    own, nodes = running.ready["bootstrap"], _children(running.process.pid)
+    [by_address] = (tmp_path / "tmp").iterdir()
+    (tmp_path / "project" / "cluster-data").mkdir(parents=True)
+
+    answers = [
+        kill_from(tmp_path, ""),  # the default port
+        kill_from(tmp_path, f"127.0.0.2:{running.port}"),
+        kill_from(tmp_path, own, "--data", "cluster-data"),
+        kill_from(tmp_path / "project", own),
+    ]
+    by_address.chmod(0o777)
+    answers.append(kill_from(tmp_path, own))
+
+    assert all("no cluster is running" in each for each in answers), answers
+    assert _children(running.process.pid) == nodes
+
+
+@pytest.mark.exhaustive
+def test_address_of_a_killed_cluster_does_not_lead_to_the_next_in_its_directory(
+    running: Running, tmp_path: Path
+) -> None:
+    nodes = _children(running.process.pid)
+    running.process.kill()
+    running.end()
+    for pid in nodes:
+        wait_until_ended(pid, deadline_s=PATIENCE_S)
+    running.directory.rename(tmp_path / "former")
+    other = Running(running.directory)
+    try:
+        assert "no cluster is running" in kill_from(tmp_path, running.ready["bootstrap"])
+        assert kill_from(tmp_path, other.ready["bootstrap"]) == "node 1 was killed\n"
+    finally:
+        other.end()
 
 
 def _children(pid: int) -> list[int]:

@@ -12,7 +12,7 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
-from millstream.broker.tools.cli.options import Json, NodeId, parse_settings
+from millstream.broker.tools.cli.options import BOOTSTRAP_VARIABLES, DEFAULT_BOOTSTRAP, Json, NodeId, parse_settings
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say, show, show_json, show_rows, warn
 from millstream.protocol import ApiKey
@@ -26,16 +26,14 @@ app = typer.Typer(
     help="Start a local cluster, or check the health of a cluster and show its brokers.",
 )
 
-Directory = Annotated[
-    Path,
-    typer.Option(
-        "--data",
-        "-d",
-        envvar="MILLSTREAM_CLUSTER",
-        metavar="DIRECTORY",
-        help="Directory for the data, settings and logs of all nodes.",
-    ),
-]
+DATA_OPTION = typer.Option(
+    "--data",
+    "-d",
+    envvar="MILLSTREAM_CLUSTER",
+    metavar="DIRECTORY",
+    help="Directory for the data, settings and logs of all nodes.",
+)
+Directory = Annotated[Path, DATA_OPTION]
 DEFAULT_DIRECTORY = Path("cluster-data")
 SetupFile = Annotated[
     str | None,
@@ -232,6 +230,7 @@ def start(
     console = Console(cluster, reads_terminal=sys.stdin.isatty())
     try:
         cluster.start(cluster.node_ids)
+        console.listen_at_address()
         if as_json:
             show_json(_ready_as_json(cluster))
         else:
@@ -357,14 +356,28 @@ def _node_settings(settings: list[str] | None, setup: str | None) -> dict[str, s
     return found | parse_settings(settings or [], option="--set") | ({} if setup is None else {SETUP_FILE: setup})
 
 
+def _directory_without_option() -> Path:
+    """./cluster-data if it exists. Otherwise the control directory of the cluster at the bootstrap address, if any."""
+    from millstream.broker.tools.cli.cluster.by_address import directory_of_address, is_private
+
+    if os.path.lexists(DEFAULT_DIRECTORY):
+        return DEFAULT_DIRECTORY
+    bootstrap = next(filter(None, map(os.environ.get, BOOTSTRAP_VARIABLES)), DEFAULT_BOOTSTRAP)
+    directory = directory_of_address(bootstrap)
+    return directory if is_private(directory) else DEFAULT_DIRECTORY
+
+
 def _command(name: str, help: str) -> None:
-    @app.command(
-        name, short_help=help, help=f"{help} The cluster must be running with `millstream cluster start` or `run`."
+    which = (
+        "The cluster must be running with `millstream cluster start` or `run`. Without --data, it is that in "
+        f"./cluster-data. If there is no such directory, it is that at {DEFAULT_BOOTSTRAP} or KAFKA_BOOTSTRAP_SERVERS."
     )
-    def command(node: NodeId, data: Directory = DEFAULT_DIRECTORY) -> None:
+
+    @app.command(name, short_help=help, help=f"{help} {which}")
+    def command(node: NodeId, data: Annotated[Path | None, DATA_OPTION] = None) -> None:
         from millstream.broker.client.control_socket import send_command
 
-        print(send_command(data, f"{name.removesuffix('-node')} {node}"))
+        print(send_command(data or _directory_without_option(), f"{name.removesuffix('-node')} {node}"))
 
 
 _command("kill", "Kill a node immediately (SIGKILL).")

@@ -17,12 +17,13 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from millstream.broker.client.control_socket import CONTROL_SOCKET, control_address
 from millstream.broker.client.errors import ClientError
 from millstream.broker.platform.program_files import PROGRAM_CHANGED, has_program_changed
+from millstream.broker.tools.cli.cluster.by_address import directory_of_address, is_private
 from millstream.broker.tools.cli.cluster.control_requests import ClusterRequests
 from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
 from millstream.broker.tools.cli.cluster.screen import LiveScreen, PlainScreen, Screen
@@ -48,12 +49,9 @@ class Console:
         self._cluster = cluster
         self._reads_terminal = reads_terminal
         self._screen: Screen = PlainScreen()
-        self._path = cluster.directory / CONTROL_SOCKET
-        self._path.unlink(missing_ok=True)
-        self.control = socket.socket(socket.AF_UNIX)
-        with control_address(cluster.directory) as address:
-            self.control.bind(address)
-        self.control.listen()
+        self._cleanup = ExitStack()
+        self.controls: list[socket.socket] = []
+        self._listen_in(cluster.directory)
         self._commands: dict[str, Callable[[int], str]] = {
             "kill": self._kill,
             "stop": self._stop,
@@ -61,6 +59,25 @@ class Console:
             "pause": self._pause,
             "resume": self._resume,
         }
+
+    def _listen_in(self, directory: Path) -> None:
+        path = directory / CONTROL_SOCKET
+        path.unlink(missing_ok=True)
+        control = self._cleanup.enter_context(socket.socket(socket.AF_UNIX))
+        with control_address(directory) as address:
+            control.bind(address)
+        self._cleanup.callback(path.unlink, missing_ok=True)
+        control.listen()
+        self.controls.append(control)
+
+    def listen_at_address(self) -> None:
+        """Let commands find the cluster by its address (by_address.py). Call it when the nodes serve."""
+        with suppress(OSError):  # without a usable temporary directory, commands need --data
+            directory = directory_of_address(self._cluster.bootstrap)
+            directory.mkdir(0o700, exist_ok=True)
+            if is_private(directory):
+                self._cleanup.callback(shutil.rmtree, directory, ignore_errors=True)
+                self._listen_in(directory)
 
     def run(self, wake: int) -> None:
         """Run until `quit` is typed or the file descriptor `wake` is readable (a signal arrived)."""
@@ -71,12 +88,12 @@ class Console:
             if time.monotonic() >= refresh_at:
                 self._screen.show(observe(self._cluster))
                 refresh_at = time.monotonic() + REFRESH_INTERVAL_S
-            sources = [self.control, wake, *([sys.stdin] if self._reads_terminal else [])]
+            sources = [*self.controls, wake, *([sys.stdin] if self._reads_terminal else [])]
             readable, _, _ = select.select(sources, [], [], max(0.0, refresh_at - time.monotonic()))
             if wake in readable:
                 return
-            if self.control in readable:
-                self.accept_command()
+            for control in set(self.controls).intersection(readable):
+                self.accept_command(control)
                 refresh_at = 0.0
             if sys.stdin in readable and self._run_typed_commands():
                 return
@@ -97,12 +114,11 @@ class Console:
 
     def close(self) -> None:
         self._screen.close()
-        self.control.close()
-        self._path.unlink(missing_ok=True)
+        self._cleanup.close()
 
-    def accept_command(self) -> None:
+    def accept_command(self, control: socket.socket) -> None:
         """Run a command that has arrived on the socket `control`."""
-        connection, _ = self.control.accept()
+        connection, _ = control.accept()
         with connection:
             connection.settimeout(SENDER_TIMEOUT_S)
             try:
@@ -236,7 +252,8 @@ def _run(command: Sequence[str], cluster: LocalCluster, settings: Mapping[str, s
     # Append our directory to PATH, so that the command finds `millstream` but keeps its own `python`.
     environment["PATH"] = os.pathsep.join([os.environ.get("PATH", os.defpath), str(Path(sys.executable).parent)])
     console = Console(cluster, reads_terminal=False, fixed_settings=settings)
-    sources: list[socket.socket | int] = [console.control, wake]
+    [control] = console.controls
+    sources: list[socket.socket | int] = [control, wake]
     try:
         process = subprocess.Popen(command, env=environment)
     except OSError as error:
@@ -248,8 +265,8 @@ def _run(command: Sequence[str], cluster: LocalCluster, settings: Mapping[str, s
             # Forward only SIGTERM. The terminal sends Ctrl-C to the command itself.
             if wake in readable and signal.SIGTERM in os.read(wake, 1000):
                 process.terminate()
-            if console.control in readable:
-                console.accept_command()
+            if control in readable:
+                console.accept_command(control)
     finally:
         console.close()
     return process.returncode if process.returncode >= 0 else 128 - process.returncode
