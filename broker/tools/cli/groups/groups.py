@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Annotated, TypeAlias
+from dataclasses import asdict, dataclass, field
+from typing import Annotated
 
 import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.group_members import Member
 from millstream.broker.client.groups import (
     GroupDescription,
     PartitionLag,
@@ -20,12 +21,11 @@ from millstream.broker.client.groups import (
 )
 from millstream.broker.client.share_groups import Queue, ShareOffset, describe_queue
 from millstream.broker.health.group_causes import find_causes
-from millstream.broker.health.groups import start_text
+from millstream.broker.health.groups import Cause, event_text, start_text
 from millstream.broker.operations.groups import plan_deletion
 from millstream.broker.operations.redrive_progress import has_redrive_progress
 from millstream.broker.text.topic_names import CONSUMER_OFFSETS
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_if_incomplete
-from millstream.broker.tools.cli.groups.lag_causes import Explanation
 from millstream.broker.tools.cli.groups.pausing import pause, resume, sentences
 from millstream.broker.tools.cli.groups.redrive import redrive
 from millstream.broker.tools.cli.groups.reset_offsets import reset_offsets
@@ -35,6 +35,7 @@ from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imi
 from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, NamesOnly, Yes, parse_partitions
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import (
+    Row,
     counted,
     partition_names,
     raise_all,
@@ -58,9 +59,6 @@ app.command("redrive")(redrive)
 app.command("pause")(pause)
 app.command("resume")(resume)
 
-Row: TypeAlias = dict[str, object]
-# The offsets in each partition that has records, but no committed offset.
-Uncommitted: TypeAlias = Mapping[TopicPartition, range]
 COLUMNS = {
     "topic": "TOPIC",
     "partition": "PARTITION",
@@ -94,6 +92,33 @@ READING_PROTOCOLS = (CONSUMER_PROTOCOL, SHARE_PROTOCOL, STREAMS_PROTOCOL)
 
 Groups = Annotated[list[str] | None, typer.Argument(metavar="GROUP", help="Names of the groups.")]
 Group = Annotated[str, typer.Argument(help="Name of the group.")]
+
+
+@dataclass(frozen=True, slots=True)
+class _Described:
+    """A group with its total `lag`, and a row for each partition that Kafka's tool lists.
+
+    `positions` has the committed or start offset of each row. `uncommitted` has the offsets in each partition that has
+    records, but no committed offset. Only a share group has a `queue`."""
+
+    group: GroupDescription
+    lag: int | None
+    rows: dict[TopicPartition, Row]
+    positions: dict[TopicPartition, int | None]
+    uncommitted: dict[TopicPartition, range] = field(default_factory=dict)
+    queue: Queue | None = None
+
+    @property
+    def is_paused(self) -> bool:
+        return self.queue is not None and self.queue.is_paused
+
+    @property
+    def lagging(self) -> list[TopicPartition]:
+        return sorted([*self.uncommitted, *(key for key, row in self.rows.items() if row["lag"])])
+
+    def causes(self, client: Client) -> list[Cause]:
+        positions = dict.fromkeys(self.uncommitted) | self.positions
+        return find_causes(client, self.group, positions, self.lagging, is_paused=self.is_paused)
 
 
 @app.command("list", cls=KafkaCommand)
@@ -173,137 +198,117 @@ def describe(
         return
     described = [_described(client, group) for group in names]
     if as_json:
-        show_json([_as_object(*each) | _explained(client, *each).as_json() for each in described])
+        show_json([_as_object(each, each.causes(client)) for each in described])
         return
-    for description, rows, queue, uncommitted in described:
-        _show_state(description, rows, queue, uncommitted)
+    for each in described:
+        _show_state(each)
         if members:
-            _show_members(description)
+            _show_members(each.group)
         elif not state:
-            _show_offsets(description, _with_uncommitted(rows, uncommitted), queue)
-            _show_uncommitted(description, rows, uncommitted)
+            _show_offsets(each)
         if members or not state:
-            _explained(client, description, rows, queue, uncommitted).say()
+            _say_causes(each, each.causes(client))
 
 
-def _described(client: Client, group: str) -> tuple[GroupDescription, list[Row], Queue | None, Uncommitted]:
-    """The group, and a row for each partition that Kafka's tool lists. The `Queue` is None except for share groups."""
+def _described(client: Client, name: str) -> _Described:
     try:
-        description = describe_group(client, group)
+        group = describe_group(client, name)
     except KafkaError as error:
         if error.code is ErrorCode.GROUP_ID_NOT_FOUND:
             # librdkafka does not join a classic group before one of its topics exists.
             say("If a consumer of this group is running, check that the topics of its subscription exist.")
         raise
-    if description.protocol_type == SHARE_PROTOCOL:
-        queue = describe_queue(client, group)
-        return description, _share_rows(description, queue.partitions), queue, {}
-    lags = group_lag(client, group, description.members)
-    return description, [_lag_row(lag) for lag in lags], None, uncommitted_offsets(client, lags)
+    return _of_queue(client, group) if group.protocol_type == SHARE_PROTOCOL else _of_consumers(client, group)
 
 
-def _explained(
-    client: Client, description: GroupDescription, rows: list[Row], queue: Queue | None, uncommitted: Uncommitted
-) -> Explanation:
-    positions: dict[TopicPartition, int | None] = dict.fromkeys(uncommitted)
-    lagging = list(uncommitted)
-    for row in rows:
-        key, position = _partition_of(row), row.get("committed", row.get("start"))
-        positions[key] = position if isinstance(position, int) else None
-        if row["lag"]:
-            lagging.append(key)
-    is_paused = queue is not None and queue.is_paused
-    causes = find_causes(client, description, positions, sorted(lagging), is_paused=is_paused)
-    return Explanation(causes, description.recent, bool(causes or lagging) and not is_paused)
+def _of_consumers(client: Client, group: GroupDescription) -> _Described:
+    """The lag is unknown without any partition, or if a partition has no leader and so no known end."""
+    lags = group_lag(client, group.group, group.members)
+    uncommitted = uncommitted_offsets(client, lags)
+    total = sum(each.lag or 0 for each in lags) + sum(map(len, uncommitted.values()))
+    is_known = lags and all(each.end is not None for each in lags)
+    rows = {(each.topic, each.partition): _lag_row(each) for each in lags}
+    positions = {(each.topic, each.partition): each.committed for each in lags}
+    return _Described(group, total if is_known else None, rows, positions, uncommitted)
 
 
-def _show_state(description: GroupDescription, rows: list[Row], queue: Queue | None, uncommitted: Uncommitted) -> None:
-    state = "paused" if queue is not None and queue.is_paused else description.state
-    lag = _total_lag(rows, uncommitted)
+def _of_queue(client: Client, group: GroupDescription) -> _Described:
+    """The lag is unknown if no partition has one."""
+    queue = describe_queue(client, group.group)
+    offsets = {key: ShareOffset(None, None) for member in group.members for key in member.assignment} | queue.partitions
+    lags = [each.lag for each in offsets.values() if each.lag is not None]
+    rows = {key: _share_row(group, key, offsets[key]) for key in sorted(offsets)}
+    positions = {key: each.start for key, each in offsets.items()}
+    return _Described(group, sum(lags) if lags else None, rows, positions, queue=queue)
+
+
+def _show_state(found: _Described) -> None:
+    group = found.group
     show(
-        f"{description.group}  {state}  {counted(len(description.members), 'member')}  "
-        f"{description.assignor or 'no assignor'}  coordinator {description.coordinator}  "
-        f"lag {'unknown' if lag is None else lag}"
+        f"{group.group}  {'paused' if found.is_paused else group.state}  {counted(len(group.members), 'member')}  "
+        f"{group.assignor or 'no assignor'}  coordinator {group.coordinator}  "
+        f"lag {'unknown' if found.lag is None else found.lag}"
     )
 
 
-def _show_members(description: GroupDescription) -> None:
-    rows = [
-        {
-            "member_id": member.member_id,
-            "client_id": member.client_id,
-            "host": member.host,
-            "count": len(member.assignment),
-            "partitions": partition_names(member.assignment),
-        }
-        for member in description.members
-    ]
+def _show_members(group: GroupDescription) -> None:
+    rows = [{**_member_row(member), "count": len(member.assignment)} for member in group.members]
     show_rows(rows, columns=MEMBER_COLUMNS, as_json=False, empty="The group has no members.")
 
 
-def _with_uncommitted(rows: list[Row], uncommitted: Uncommitted) -> list[Row]:
-    """The rows of the table, whose lags add up to that of the group. In JSON, `uncommitted` is a list of its own."""
-    by_partition = {_partition_of(row): row for row in rows}
-    for key, offsets in uncommitted.items():
-        row = by_partition.get(key) or _lag_row(PartitionLag(*key, None, None, None))
-        by_partition[key] = row | {"end": offsets.stop, "lag": len(offsets)}
-    return [by_partition[key] for key in sorted(by_partition)]
-
-
-def _partition_of(row: Row) -> TopicPartition:
-    return str(row["topic"]), int(str(row["partition"]))
-
-
-def _show_offsets(description: GroupDescription, rows: list[Row], queue: Queue | None) -> None:
-    columns = SHARE_COLUMNS if description.protocol_type == SHARE_PROTOCOL else COLUMNS
-    if len({member.protocol for member in description.members}) > 1:
+def _show_offsets(found: _Described) -> None:
+    """The lags of the table add up to that of the group. In JSON, `uncommitted` is a list of its own."""
+    group, rows = found.group, dict(found.rows)
+    for key, offsets in found.uncommitted.items():
+        row = rows.get(key) or _lag_row(PartitionLag(*key, None, None, None))
+        rows[key] = {**row, "end": offsets.stop, "lag": len(offsets)}
+    columns = COLUMNS if found.queue is None else SHARE_COLUMNS
+    if len({member.protocol for member in group.members}) > 1:
         columns = {**columns, "protocol": "PROTOCOL"}  # the group is changing its protocol
-    show_rows(
-        rows, columns=columns, as_json=False, empty="The group has no committed offsets and no assigned partitions."
-    )
-    for (topic, index), offset in sorted(queue.partitions.items()) if queue is not None else ():
+    empty = "The group has no committed offsets and no assigned partitions."
+    show_rows([rows[key] for key in sorted(rows)], columns=columns, as_json=False, empty=empty)
+    for (topic, index), offset in sorted(found.queue.partitions.items()) if found.queue is not None else ():
         show(*sentences(topic, index, offset))
-
-
-def _show_uncommitted(group: GroupDescription, rows: list[Row], uncommitted: Uncommitted) -> None:
-    for (topic, index), offsets in uncommitted.items():
+    for (topic, index), offsets in found.uncommitted.items():
         say(f"{topic}-{index} has no committed offset, so the lag includes its {counted(len(offsets), 'record')}.")
-    is_shared, reads_topics = group.protocol_type == SHARE_PROTOCOL, group.protocol_type in READING_PROTOCOLS
-    if uncommitted or (reads_topics and all(row["start" if is_shared else "committed"] is None for row in rows)):
-        say(start_text(is_shared=is_shared))
+    has_position = any(each is not None for each in found.positions.values())
+    if found.uncommitted or (group.protocol_type in READING_PROTOCOLS and not has_position):
+        say(start_text(is_shared=found.queue is not None))
 
 
-def _total_lag(rows: list[Row], uncommitted: Uncommitted) -> int | None:
-    """None if the group has no position in any partition, or if a partition has no leader and so no known end."""
-    has_position = bool(uncommitted) or any(row["lag"] is not None or row.get("end") is not None for row in rows)
-    if not has_position or any(row.get("end", 0) is None for row in rows):
-        return None
-    return sum(lag for row in rows if isinstance(lag := row["lag"], int)) + sum(map(len, uncommitted.values()))
+def _say_causes(found: _Described, causes: list[Cause]) -> None:
+    """Print to stderr, so that the table on stdout stays one. A group that keeps up needs no explanation."""
+    say(*(cause.text for cause in causes))
+    recent = found.group.recent
+    if recent is not None and recent.rebalances and (causes or found.lagging) and not found.is_paused:
+        say("Recent rebalances:", *(f"  {event_text(event)}" for event in recent.rebalances))
 
 
-def _share_rows(description: GroupDescription, offsets: Mapping[TopicPartition, ShareOffset]) -> list[Row]:
-    assigned = {each for member in description.members for each in member.assignment}
-    rows: list[Row] = []
-    for topic, index in sorted(offsets.keys() | assigned):
-        offset = offsets.get((topic, index), ShareOffset(None, None))
-        clients = [member.client_id for member in description.members if (topic, index) in member.assignment]
-        rows.append(
-            {
-                "topic": topic,
-                "partition": index,
-                "start": offset.start,
-                "lag": offset.lag,
-                "clients": ", ".join(clients) or None,
-                "waiting_dead_letters": offset.waiting_letters,
-                "problem": offset.problem or None,
-                "delayed": offset.delayed,
-                "next_due_ms": offset.next_due_ms,
-                "in_work": offset.in_work,
-                "retried": offset.retried,
-                "expired_locks": offset.expired_locks,
-            }
-        )
-    return rows
+def _member_row(member: Member) -> Row:
+    return {
+        "member_id": member.member_id,
+        "instance_id": member.instance_id,
+        "client_id": member.client_id,
+        "host": member.host,
+        "partitions": partition_names(member.assignment),
+    }
+
+
+def _share_row(group: GroupDescription, key: TopicPartition, offset: ShareOffset) -> Row:
+    return {
+        "topic": key[0],
+        "partition": key[1],
+        "start": offset.start,
+        "lag": offset.lag,
+        "clients": ", ".join(member.client_id for member in group.members if key in member.assignment) or None,
+        "waiting_dead_letters": offset.waiting_letters,
+        "problem": offset.problem or None,
+        "delayed": offset.delayed,
+        "next_due_ms": offset.next_due_ms,
+        "in_work": offset.in_work,
+        "retried": offset.retried,
+        "expired_locks": offset.expired_locks,
+    }
 
 
 def _lag_row(lag: PartitionLag) -> Row:
@@ -320,32 +325,27 @@ def _lag_row(lag: PartitionLag) -> Row:
     }
 
 
-def _as_object(
-    description: GroupDescription, rows: list[Row], queue: Queue | None, uncommitted: Uncommitted
-) -> dict[str, object]:
-    paused = {} if queue is None else {"paused": queue.is_paused}
-    return paused | {
-        "group": description.group,
-        "state": description.state,
-        "protocol_type": description.protocol_type,
-        "assignor": description.assignor,
-        "coordinator": description.coordinator,
-        "members": [
-            {
-                "member_id": member.member_id,
-                "instance_id": member.instance_id,
-                "client_id": member.client_id,
-                "host": member.host,
-                "partitions": partition_names(member.assignment),
-            }
-            for member in description.members
-        ],
-        "offsets": rows,
+def _as_object(found: _Described, causes: list[Cause]) -> Row:
+    """`rebalances` and `timeouts` are None if the coordinator does not report the history of its groups."""
+    group = found.group
+    recent = {} if group.recent is None else asdict(group.recent)
+    return {
+        **({} if found.queue is None else {"paused": found.is_paused}),
+        "group": group.group,
+        "state": group.state,
+        "protocol_type": group.protocol_type,
+        "assignor": group.assignor,
+        "coordinator": group.coordinator,
+        "members": [_member_row(member) for member in group.members],
+        "offsets": list(found.rows.values()),
         "uncommitted": [
             {"topic": topic, "partition": index, "records": len(offsets)}
-            for (topic, index), offsets in uncommitted.items()
+            for (topic, index), offsets in found.uncommitted.items()
         ],
-        "lag": _total_lag(rows, uncommitted),
+        "lag": found.lag,
+        "causes": [asdict(cause) for cause in causes],
+        "rebalances": recent.get("rebalances"),
+        "timeouts": recent.get("timeouts"),
     }
 
 
