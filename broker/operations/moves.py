@@ -136,8 +136,7 @@ def hidden_partitions(client: Client, plan: Placement, nodes: set[int]) -> list[
 
 def moves_of(client: Client, placement: Placement) -> list[Move]:
     changes = placement.changes()
-    sizes = full_sizes(replica_sizes(client)) if changes else {}
-    return moves_to(changes, placement.before, {key: sizes.get(key, 0) for key in changes})
+    return moves_to(changes, placement.before, full_sizes(replica_sizes(client))) if changes else []
 
 
 def full_sizes(sizes: ReplicaSizes) -> dict[TopicPartition, int]:

@@ -35,10 +35,12 @@ class Move:
 
 def moves_to(after: Assignments, before: Assignments, sizes: Mapping[TopicPartition, int]) -> list[Move]:
     """One move for each partition in `after`. `sizes` has the bytes of one replica of each partition."""
-    return [
-        Move(*key, before[key], replicas, sizes[key] * len({*replicas} - {*before[key]}) if key in sizes else None)
-        for key, replicas in after.items()
-    ]
+    moves = []
+    for key, replicas in after.items():
+        copies = len({*replicas} - {*before[key]})
+        size = sizes.get(key) if copies else 0
+        moves.append(Move(*key, before[key], replicas, None if size is None else size * copies))
+    return moves
 
 
 class Placement:

@@ -1,7 +1,9 @@
 """The throttle of a move ends with the move and leaves an operator's own one, whichever front end has set it."""
 
 import json
+import os
 from contextlib import closing, contextmanager
+from pathlib import Path
 
 import pytest
 from support.processes.console_client import CHANGED, ConsoleClient, text_of
@@ -20,7 +22,7 @@ from millstream.broker.extensions.console.cluster.moves_page import RunningMoves
 from millstream.broker.extensions.console.rendering.layout import read_only
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta, decode_snapshot, encode_snapshot
 from millstream.broker.operations.move_throttles import MoveThrottle, remove_throttles
-from millstream.broker.operations.placement import Move
+from millstream.broker.operations.placement import Move, moves_to
 from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ResourceType
 
@@ -231,6 +233,32 @@ def test_status_leaves_the_throttle_of_other_partitions(node, apply_file, monkey
     apply_file("status")
 
     assert throttles(node) == own
+
+
+def test_size_that_no_node_reports_is_unknown_and_not_zero(node, message):
+    move = ["partitions", "move", "away", "--to", "1", "-b", node.bootstrap]
+
+    text, preview = message(*move), json.loads(message(*move, "--json"))
+
+    assert "To copy an unknown number of bytes" in text
+    assert (preview["bytes"], [each["bytes"] for each in preview["partitions"]]) == (None, [None])
+
+
+def test_move_without_a_new_replica_copies_nothing_whatever_its_size():
+    [move] = moves_to({("away", 0): [2]}, {("away", 0): [2, 3]}, {})
+
+    assert move.bytes == 0
+
+
+def test_plan_may_come_from_a_pipe(node, message, file):
+    reading, writing = os.pipe()
+    os.write(writing, Path(file).read_bytes())
+    os.close(writing)
+
+    with open(reading):
+        message("partitions", "apply", f"/dev/fd/{reading}", "-b", node.bootstrap)
+
+    assert list(running_moves(node.client)) == [("away", 0)]
 
 
 def test_page_refreshes_its_throttle_and_offers_to_drain_a_stopped_node(node):

@@ -182,13 +182,14 @@ def _show_and_make(
 
 
 def _summarize(moves: list[Move], *, wanted: bool, as_json: bool) -> None:
-    copied = sum(move.bytes or 0 for move in moves)
+    copied = None if any(move.bytes is None for move in moves) else sum(move.bytes or 0 for move in moves)
     if as_json:
         show_json({"executed": wanted, "bytes": copied, "partitions": [asdict(move) for move in moves]})
     elif moves and wanted:
         say(f"Moved {counted(len(moves), 'partition')}.")
     elif moves:
-        say(f"This was a dry run. To copy {size_text(copied)} and move the partitions, add --execute.")
+        amount = "an unknown number of bytes" if copied is None else size_text(copied)
+        say(f"This was a dry run. To copy {amount} and move the partitions, add --execute.")
 
 
 @app.command("progress")

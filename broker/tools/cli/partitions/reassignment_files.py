@@ -28,36 +28,28 @@ ANY_DIRECTORY = "any"
 SHOWN_LENGTH_MAX = 200
 
 
-def read_replicas(path: str) -> dict[tuple[str, int], list[int]]:
-    """The new replicas of each partition."""
+def read_replicas(path: str) -> tuple[dict[tuple[str, int], list[int]], dict[int, set[str]]]:
+    """The new replicas of each partition, and the data directories that the file expects on each node.
+
+    Kafka's tool names the directories in its rollback plans."""
     replicas = {}
+    expected: dict[int, set[str]] = {}
     for one in _read(path, "partitions", {"topic": str, "partition": int, "replicas": list}):
         if not all(type(node) is int for node in one["replicas"]):
             raise typer.BadParameter(f"{path}: the replicas must be the ids of nodes, unlike {_shown(one)}")
         key = one["topic"], one["partition"]
         if key in replicas:
             raise typer.BadParameter(f"{path} names partition {key[0]}-{key[1]} twice")
-        directories = _directories(one)
-        if directories is not None and len(directories) != len(one["replicas"]):
-            raise typer.BadParameter(f'{path}: partition {key[0]}-{key[1]} needs one of "log_dirs" for each replica')
         replicas[key] = one["replicas"]
-    return replicas
-
-
-def read_directories(path: str) -> dict[int, set[str]]:
-    """The data directories that the file expects on each node. Kafka's tool names them in its rollback plans."""
-    directories: dict[int, set[str]] = {}
-    for one in _read(path, "partitions", {"replicas": list}):
-        for node_id, directory in zip(one["replicas"], _directories(one) or (), strict=False):
+        if (named := one.get("log_dirs")) is None:
+            continue
+        directories = named if isinstance(named, list) else [named]
+        if len(directories) != len(replicas[key]):
+            raise typer.BadParameter(f'{path}: partition {key[0]}-{key[1]} needs one of "log_dirs" for each replica')
+        for node_id, directory in zip(replicas[key], directories, strict=True):
             if directory != ANY_DIRECTORY:
-                directories.setdefault(node_id, set()).add(str(directory))
-    return directories
-
-
-def _directories(one: Mapping[str, Any]) -> Sequence[Any] | None:
-    """The `log_dirs` of one partition in the file, or None if it names none."""
-    directories = one.get("log_dirs")
-    return directories if directories is None or isinstance(directories, list) else [directories]
+                expected.setdefault(node_id, set()).add(str(directory))
+    return replicas, expected
 
 
 def read_partitions(path: str) -> list[str]:

@@ -22,7 +22,7 @@ from millstream.broker.operations.placement import Move
 from millstream.broker.tools.cli.options import Throttle, Yes, parse_nodes
 from millstream.broker.tools.cli.output import partition_names, show, warn
 from millstream.broker.tools.cli.partitions.moves import end_throttle, new_throttle
-from millstream.broker.tools.cli.partitions.reassignment_files import read_directories, read_replicas, replicas_as_json
+from millstream.broker.tools.cli.partitions.reassignment_files import read_replicas, replicas_as_json
 from millstream.broker.tools.cli.plans import ask_at_terminal
 from millstream.protocol import TopicPartition
 
@@ -72,14 +72,14 @@ def apply(
     Example:
       millstream partitions apply plan.json --throttle 50000000
     """
-    wanted = read_replicas(file)
+    wanted, directories = read_replicas(file)
     moving = running_moves(client)
     if moving and not additional:
         raise ClientError(
             "partitions are still moving: wait with `millstream partitions progress`, or add --additional"
         )
     available_nodes(client, sorted({node for nodes in wanted.values() for node in nodes}))
-    check_directories(client, read_directories(file))
+    check_directories(client, directories)
     present = _replicas(client, wanted)
     if missing := sorted(wanted.keys() - present.keys()):
         raise ClientError(f"partition {_names(missing[:1])} does not exist")
@@ -120,7 +120,7 @@ def status(
     Example:
       millstream partitions status plan.json
     """
-    wanted = read_replicas(file)
+    wanted, _ = read_replicas(file)
     moving = running_moves(client)
     present = _replicas(client, wanted)
     if not moving and not preserve_throttles:
