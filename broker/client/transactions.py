@@ -7,9 +7,8 @@ from dataclasses import dataclass
 from functools import partial
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import check
+from millstream.broker.client.errors import check, ignoring
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
-from millstream.protocol.messages.acls import ANY, DescribeAclsRequest, DescribeAclsResponse
 from millstream.protocol.messages.transaction_states import (
     DescribeProducersRequest,
     DescribeProducersResponse,
@@ -31,10 +30,8 @@ from millstream.protocol.messages.transactions import (
 )
 
 NO_TRANSACTION = -1
-# Only an ACL for all transactional ids matches this one.
-ALL_IDS = "*"
-# The resource type of transactional ids in ACLs.
-_ID_RESOURCE = 5
+# States with an open transaction. In other states, the start time is that of the last transaction.
+OPEN_STATES = ("Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence")
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,9 +41,9 @@ class ListedTransaction:
     `coordinator` is the node id of the broker that coordinates the transactional id."""
 
     transactional_id: str
-    coordinator: int
-    producer_id: int
     state: str
+    producer_id: int
+    coordinator: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +89,7 @@ def _list_transactions_of(client: Client, node_id: int, request: ListTransaction
     response = client.broker(node_id).send(request, ListTransactionsResponse)
     check(response.error_code, None, about=f"cannot list the transactions of broker {node_id}")
     return [
-        ListedTransaction(state.transactional_id, node_id, state.producer_id, state.transaction_state)
+        ListedTransaction(state.transactional_id, state.transaction_state, state.producer_id, node_id)
         for state in response.transaction_states
     ]
 
@@ -110,6 +107,18 @@ def _describe_transaction(client: Client, transactional_id: str) -> DescribedTra
         raise KafkaError(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, f"transactional id {transactional_id} does not exist")
     check(state.error_code, None, about=f"transactional id {transactional_id}")
     return DescribedTransaction(connection.address, state)
+
+
+def coordinated_transactions(
+    client: Client, producer_ids: Iterable[int]
+) -> dict[tuple[int, str, int], TransactionState]:
+    """The transactions of these producers that coordinators know, by producer id, topic and partition."""
+    known: dict[tuple[int, str, int], TransactionState] = {}
+    for listed in list_transactions(client, producer_ids=producer_ids):
+        with ignoring(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND):  # deleted since it was listed
+            described = describe_transaction(client, listed.transactional_id)
+            known |= {(described.state.producer_id, *one): described.state for one in described.partitions}
+    return known
 
 
 def open_transactions(client: Client, partitions: list[TopicPartition]) -> list[OpenTransaction]:
@@ -140,29 +149,6 @@ def _describe_producers(client: Client, partitions: list[TopicPartition]) -> dic
                 check(result.error_code, result.error_message, about=f"{described.name}-{result.partition_index}")
                 found[described.name, result.partition_index] = result.active_producers
     return found
-
-
-def may_describe_all_ids(client: Client) -> bool:
-    """Whether lists of transactions are complete. Brokers leave out the ids that the user may not describe.
-
-    Every id has the permissions of a name in an ACL, or those of `ALL_IDS`. So it is enough to ask about these."""
-    request = DescribeAclsRequest(
-        resource_type_filter=_ID_RESOURCE,
-        resource_name_filter=None,
-        pattern_type_filter=ANY,
-        principal_filter=None,
-        host_filter=None,
-        operation=ANY,
-        permission_type=ANY,
-    )
-    acls = client.send_to_any(request, DescribeAclsResponse)
-    if acls.error_code:
-        return acls.error_code == ErrorCode.SECURITY_DISABLED
-    names = sorted({ALL_IDS, *(each.resource_name for each in acls.resources)})
-    response = client.any().send(DescribeTransactionsRequest(transactional_ids=names), DescribeTransactionsResponse)
-    return ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED not in [
-        each.error_code for each in response.transaction_states
-    ]
 
 
 def fence_producer(client: Client, state: TransactionState) -> None:

@@ -15,7 +15,7 @@ from millstream.broker.client.groups import GroupDescription, existing_partition
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
 from millstream.broker.client.record_ages import waiting_records
 from millstream.broker.client.share_groups import share_offsets
-from millstream.broker.client.transactions import describe_transaction, list_transactions, open_transactions
+from millstream.broker.client.transactions import coordinated_transactions, open_transactions
 from millstream.broker.health.groups import (
     NAMED_MAX,
     Cause,
@@ -90,9 +90,9 @@ def _holders(client: Client, stable_offsets: Mapping[TopicPartition, int]) -> di
             for each in open_transactions(client, list(stable_offsets))
             if each.producer.current_txn_start_offset == stable_offsets[each.topic, each.partition]
         }
-        for listed in list_transactions(client, producer_ids={*producer_ids.values()}) if producer_ids else ():
-            described = describe_transaction(client, listed.transactional_id)
-            open_ms = max(0, round(time.time() * 1000) - described.state.transaction_start_time_ms)
-            holder = Holder(listed.transactional_id, open_ms, described.state.transaction_timeout_ms)
-            holders |= {key: holder for key in described.partitions if producer_ids.get(key) == listed.producer_id}
+        known = coordinated_transactions(client, set(producer_ids.values())) if producer_ids else {}
+        for key, producer_id in producer_ids.items():
+            if state := known.get((producer_id, *key)):
+                open_ms = max(0, round(time.time() * 1000) - state.transaction_start_time_ms)
+                holders[key] = Holder(state.transactional_id, open_ms, state.transaction_timeout_ms)
     return holders

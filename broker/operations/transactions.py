@@ -2,25 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import partial
 
+from millstream.broker.client.acls import describe_entries
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import ClientError, check, ignoring
+from millstream.broker.client.errors import ClientError, check
 from millstream.broker.client.mirrors import mirrored_topics
 from millstream.broker.client.transactions import (
+    OPEN_STATES,
     OpenTransaction,
-    describe_transaction,
+    coordinated_transactions,
     fence_producer,
-    list_transactions,
     open_transactions,
     write_abort_marker,
 )
 from millstream.broker.operations.plan import Plan
+from millstream.broker.security import AclFilter, Resource
 from millstream.broker.text.topic_names import TRANSACTION_STATE, name_partitions
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.transaction_states import (
+    DescribeTransactionsRequest,
+    DescribeTransactionsResponse,
     ListTransactionsRequest,
     ListTransactionsResponse,
     TransactionState,
@@ -28,7 +31,8 @@ from millstream.protocol.messages.transaction_states import (
 from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
 
 HANGING = "Hanging"
-_UNFINISHED = ("Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence")
+# Only an ACL for all transactional ids matches this one.
+ALL_IDS = "*"
 
 
 class MayBeCommitted(ClientError):
@@ -102,7 +106,7 @@ def abort_all_of_node(client: Client) -> None:
     This is for the reset of a test's cluster. It fences the producers."""
 
     def end() -> None:
-        listed = client.any().send(ListTransactionsRequest(state_filters=list(_UNFINISHED)), ListTransactionsResponse)
+        listed = client.any().send(ListTransactionsRequest(state_filters=list(OPEN_STATES)), ListTransactionsResponse)
         check(listed.error_code, None, about="cannot list the transactions")
         for each in listed.transaction_states:
             if each.transaction_state == "Ongoing":
@@ -125,7 +129,7 @@ def blocking_transactions(
     if not (before := open_transactions(client, partitions)):
         return []
     coordinators = _coordinators(client)
-    known = _coordinated(client, {one.producer.producer_id for one in before})
+    known = coordinated_transactions(client, {one.producer.producer_id for one in before})
     mirrored = mirrored_topics(client)
     doubt = ""
     if not sees_all_ids or coordinators is None or mirrored is None:
@@ -141,6 +145,19 @@ def blocking_transactions(
     return found
 
 
+def may_describe_all_ids(client: Client) -> bool:
+    """Whether lists of transactions are complete. Brokers leave out the ids that the user may not describe.
+
+    Every id has the permissions of a name in an ACL, or those of `ALL_IDS`. So it is enough to ask about these."""
+    try:
+        acls = describe_entries(client, AclFilter(Resource.TRANSACTIONAL_ID))
+    except KafkaError as error:
+        return error.code is ErrorCode.SECURITY_DISABLED
+    request = DescribeTransactionsRequest(transactional_ids=sorted({ALL_IDS, *(each.name or "" for each in acls)}))
+    states = client.any().send(request, DescribeTransactionsResponse).transaction_states
+    return all(each.error_code != ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED for each in states)
+
+
 def _coordinators(client: Client) -> list[tuple[int, int]] | None:
     """The leader and its epoch for each partition with the state of transactions. None if the user may not see them."""
     [topic] = client.retry(lambda: client.metadata([TRANSACTION_STATE])).topics
@@ -149,13 +166,3 @@ def _coordinators(client: Client) -> list[tuple[int, int]] | None:
     return [
         (each.leader_id, each.leader_epoch) for each in sorted(topic.partitions, key=lambda one: one.partition_index)
     ]
-
-
-def _coordinated(client: Client, producer_ids: Iterable[int]) -> dict[tuple[int, str, int], TransactionState]:
-    """The transactions of these producers that coordinators know, by producer id, topic and partition."""
-    known: dict[tuple[int, str, int], TransactionState] = {}
-    for listed in list_transactions(client, producer_ids=producer_ids):
-        with ignoring(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND):  # deleted since it was listed
-            described = describe_transaction(client, listed.transactional_id)
-            known |= {(described.state.producer_id, *one): described.state for one in described.partitions}
-    return known

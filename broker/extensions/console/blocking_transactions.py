@@ -10,7 +10,6 @@ from http import HTTPStatus
 from typing import TypeVar
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.transactions import ALL_IDS
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.console.confirmation import Form, confirm, effect_of, is_from_page
 from millstream.broker.extensions.console.gateway.nodes import TIMEOUT_S, ask_nodes
@@ -33,7 +32,13 @@ from millstream.broker.handler_support.end_offsets import list_offsets
 from millstream.broker.metadata import NO_LEADER, name_partitions
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
-from millstream.broker.operations.transactions import HANGING, BlockingTransaction, blocking_transactions, plan_abort
+from millstream.broker.operations.transactions import (
+    ALL_IDS,
+    HANGING,
+    BlockingTransaction,
+    blocking_transactions,
+    plan_abort,
+)
 from millstream.broker.security import DESCRIBE_CLUSTER, DESCRIBE_TRANSACTIONAL_ID, READ_TOPIC, Resource
 from millstream.broker.text.printing import count_text
 from millstream.protocol import TopicPartition

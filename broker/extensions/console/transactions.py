@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from millstream.broker.client.transactions import OPEN_STATES
 from millstream.broker.extensions.console.blocking_transactions import BlockingList, blocking_section
 from millstream.broker.extensions.console.gateway.nodes import ask_coordinators, require_listed
 from millstream.broker.extensions.console.gateway.visitor import Visitor
@@ -34,8 +35,6 @@ from millstream.protocol.messages.transaction_states import (
 IDS_MAX = 200
 PARTITIONS_SHOWN = 5
 VERSION = 0
-# States with an open transaction. In other states, the start time is that of the last transaction.
-OPEN_STATES = {"Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"}
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,22 +4,19 @@ from __future__ import annotations
 
 import math
 import time
+from dataclasses import asdict
 from typing import Annotated
 
 import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.transactions import (
-    DescribedTransaction,
-    describe_transaction,
-    list_transactions,
-    may_describe_all_ids,
-)
+from millstream.broker.client.transactions import DescribedTransaction, describe_transaction, list_transactions
 from millstream.broker.operations.transactions import (
     BlockingTransaction,
     MayBeCommitted,
     blocking_transactions,
+    may_describe_all_ids,
     plan_abort,
 )
 from millstream.broker.text.topic_names import TRANSACTION_STATE, name_partitions
@@ -55,15 +52,7 @@ def list_all(
       millstream transactions list
       millstream transactions list --duration-filter 60000
     """
-    rows = [
-        {
-            "transactional_id": found.transactional_id,
-            "state": found.state,
-            "producer_id": found.producer_id,
-            "coordinator": found.coordinator,
-        }
-        for found in list_transactions(client, longer_than_ms=duration_filter, pattern=pattern)
-    ]
+    rows = [asdict(found) for found in list_transactions(client, longer_than_ms=duration_filter, pattern=pattern)]
     columns = {
         "transactional_id": "TRANSACTIONAL ID",
         "state": "STATE",

@@ -10,7 +10,7 @@ from support.waiting import wait_until
 
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.transactions import may_describe_all_ids
+from millstream.broker.operations.transactions import may_describe_all_ids
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import KafkaError
 
