@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from millstream.broker.client.acls import Row, create_acls, delete_acls
 from millstream.broker.client.client import Client
@@ -22,7 +22,7 @@ class LikelyMistake(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AccessChange:
+class AccessChange(Plan):
     """`passwords` and `deleted_mechanisms` are by user. A quota of None is deleted."""
 
     passwords: Mapping[str, Sequence[Credential]] = field(default_factory=dict)
@@ -51,14 +51,6 @@ class AccessChange:
         return delete_acls(client, self.deleted_acls) if self.deleted_acls else []
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AccessPlan(Plan):
-    change: AccessChange
-
-    def apply(self, client: Client) -> list[Row]:
-        return self.change.apply(client)
-
-
 def plan_access(
     client: Client,
     change: AccessChange,
@@ -66,8 +58,10 @@ def plan_access(
     checks_acls: bool = True,
     checks_users: bool = True,
     allows_lockout: bool = False,
-) -> AccessPlan:
-    """Raises LikelyMistake, or LastAdministrator if nobody could change users and ACLs afterwards."""
+) -> AccessChange:
+    """The change with its losses.
+
+    Raises LikelyMistake, or LastAdministrator if nobody could change users and ACLs afterwards."""
     for acl in change.created_acls if checks_acls else ():
         if mistake := acl_mistake(acl):
             raise LikelyMistake(mistake)
@@ -81,7 +75,7 @@ def plan_access(
         deleted_acls=change.deleted_acls,
         allows_lockout=allows_lockout,
     )
-    return AccessPlan(title="Change users and permissions", losses=losses, change=change)
+    return replace(change, title="Change users and permissions", losses=losses)
 
 
 def _user_mistake(client: Client, change: AccessChange) -> str | None:

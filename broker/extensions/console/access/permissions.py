@@ -9,7 +9,7 @@ from enum import IntEnum
 from http import HTTPStatus
 from typing import TypeVar
 
-from millstream.broker.client.acls import only
+from millstream.broker.client.acls import only, row_of
 from millstream.broker.client.client import Client
 from millstream.broker.extensions.console.access.permission_loss import acl_changes
 from millstream.broker.extensions.console.access.permission_sentences import acls_of, sentence_of
@@ -19,7 +19,7 @@ from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.parameters import is_checked, one_of
 from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.network.http import HttpError
-from millstream.broker.operations.access import AccessChange, AccessPlan, LikelyMistake, plan_access
+from millstream.broker.operations.access import AccessChange, LikelyMistake, plan_access
 from millstream.broker.security import (
     ALTER_CLUSTER,
     DESCRIBE_CLUSTER,
@@ -66,16 +66,7 @@ async def all_acls(visitor: Visitor) -> list[AclView]:
 
 
 def _acl_view(acl: Acl) -> AclView:
-    return AclView(
-        acl.principal,
-        acl.host,
-        word_of(acl.effect),
-        word_of(acl.operation),
-        word_of(acl.resource),
-        word_of(acl.pattern),
-        acl.name,
-        sentence_of(acl),
-    )
+    return AclView(**row_of(acl), sentence=sentence_of(acl))
 
 
 async def acl_details(visitor: Visitor, form: Form) -> AclDetails:
@@ -132,12 +123,12 @@ async def _change(visitor: Visitor, form: Form, created: Sequence[Acl], deleted:
     await run_operation(visitor, plan.apply)
 
 
-async def plan_change(visitor: Visitor, form: Form, change: AccessChange) -> AccessPlan:
+async def plan_change(visitor: Visitor, form: Form, change: AccessChange) -> AccessChange:
     checks_names = not is_checked(form, "as_written")
     # A visitor who may only set quotas cannot list the users.
     checks_users = checks_names and visitor.may(ALTER_CLUSTER)
 
-    def plan(client: Client) -> AccessPlan:
+    def plan(client: Client) -> AccessChange:
         try:
             return plan_access(client, change, checks_acls=checks_names, checks_users=checks_users)
         except LikelyMistake as error:
@@ -147,9 +138,9 @@ async def plan_change(visitor: Visitor, form: Form, change: AccessChange) -> Acc
     return await run_operation(visitor, plan)
 
 
-async def _effect(visitor: Visitor, plan: AccessPlan, after: frozenset[Acl], deleted: Acl | None) -> Effect | None:
+async def _effect(visitor: Visitor, plan: AccessChange, after: frozenset[Acl], deleted: Acl | None) -> Effect | None:
     """None if the change only allows more."""
-    created = plan.change.created_acls
+    created = plan.created_acls
     changes = await acl_changes(visitor, after)
     if not (deleted or changes.lost or plan.losses) and all(acl.effect is AclEffect.ALLOW for acl in created):
         return None
