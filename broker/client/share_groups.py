@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -65,18 +65,15 @@ class Queue:
     partitions: dict[TopicPartition, ShareOffset]
 
 
-def queue_request(group: str) -> DescribeShareGroupOffsetsRequest:
-    """Build the request for a share group's offsets and record counts in all its partitions.
-
-    Send it to the group's coordinator, and parse the response with `read_queue`."""
+def offsets_request(groups: Iterable[str]) -> DescribeShareGroupOffsetsRequest:
+    """Build the request for the offsets of share groups in all their partitions. Send it to their coordinator."""
     return DescribeShareGroupOffsetsRequest(
-        groups=[DescribeShareGroupOffsetsRequestGroup(group_id=group, topics=None)],
-        unknown_tagged_fields=[(JOBS_TAG, b"")],
+        groups=[DescribeShareGroupOffsetsRequestGroup(group_id=group, topics=None) for group in groups]
     )
 
 
-def read_queue(response: DescribeShareGroupOffsetsResponse, failed: set[TopicPartition] | None = None) -> Queue:
-    """Parse the response to `queue_request`. Raises KafkaError.
+def _read_queue(response: DescribeShareGroupOffsetsResponse, failed: set[TopicPartition] | None = None) -> Queue:
+    """Parse the response to `offsets_request` for one group. Raises KafkaError.
 
     `failed` receives the partitions that have an error. Without it, the first error is raised."""
     [described] = response.groups
@@ -118,9 +115,10 @@ def _offset(partition: DescribeShareGroupOffsetsResponsePartition) -> ShareOffse
 
 
 def describe_queue(client: Client, group: str, failed: set[TopicPartition] | None = None) -> Queue:
-    request = queue_request(group)
+    request = offsets_request([group])
+    request.unknown_tagged_fields = [(JOBS_TAG, b"")]
     return client.retry(
-        lambda: read_queue(client.coordinator(group).send(request, DescribeShareGroupOffsetsResponse), failed)
+        lambda: _read_queue(client.coordinator(group).send(request, DescribeShareGroupOffsetsResponse), failed)
     )
 
 
@@ -130,12 +128,11 @@ def share_offsets(client: Client, group: str) -> dict[TopicPartition, ShareOffse
 
 def started_partitions(client: Client, group: str) -> dict[TopicPartition, bytes]:
     """The partitions in which a share group has a start offset, with their topic ids."""
-    request = DescribeShareGroupOffsetsRequest(groups=queue_request(group).groups)
 
     def describe() -> dict[TopicPartition, bytes]:
-        response = client.coordinator(group).send(request, DescribeShareGroupOffsetsResponse)
+        response = client.coordinator(group).send(offsets_request([group]), DescribeShareGroupOffsetsResponse)
         ids = {topic.topic_name: topic.topic_id for topic in response.groups[0].topics}
-        return {one: ids[one[0]] for one, each in read_queue(response).partitions.items() if each.start is not None}
+        return {one: ids[one[0]] for one, each in _read_queue(response).partitions.items() if each.start is not None}
 
     return client.retry(describe)
 

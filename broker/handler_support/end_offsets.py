@@ -6,20 +6,14 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence
 
+from millstream.broker.client.requests import list_offsets_request
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import NO_LEADER, MetadataImage
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import PartitionTable
 from millstream.protocol import TopicPartition
-from millstream.protocol.messages.list_offsets import (
-    EARLIEST,
-    LATEST,
-    ListOffsetsPartition,
-    ListOffsetsRequest,
-    ListOffsetsResponse,
-    ListOffsetsTopic,
-)
+from millstream.protocol.messages.list_offsets import EARLIEST, LATEST, ListOffsetsResponse
 
 logger = logging.getLogger(__name__)
 
@@ -94,12 +88,8 @@ async def list_offsets(
     Raises PeerUnreachable."""
     found = {}
     for start in range(0, len(partitions), PARTITIONS_PER_REQUEST):
-        topics: dict[str, ListOffsetsTopic] = {}
-        for topic, index in partitions[start : start + PARTITIONS_PER_REQUEST]:
-            entry = topics.setdefault(topic, ListOffsetsTopic(name=topic))
-            entry.partitions.append(ListOffsetsPartition(partition_index=index, timestamp=timestamp))
-        request = ListOffsetsRequest(
-            replica_id=CONSUMER, isolation_level=int(read_committed), topics=list(topics.values())
+        request = list_offsets_request(
+            partitions[start : start + PARTITIONS_PER_REQUEST], timestamp, int(read_committed)
         )
         response = await peer.send(request, ListOffsetsResponse, version=LIST_OFFSETS_VERSION, timeout_ms=TIMEOUT_MS)
         for answered in response.topics:

@@ -9,7 +9,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cache
-from itertools import islice
+from itertools import groupby, islice
+from operator import attrgetter
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
@@ -248,12 +249,6 @@ class DeadLetterQueue:
 
 def _grouped(letters: Iterable[DeadLetter]) -> Iterator[list[DeadLetter]]:
     """Group consecutive letters with the same queue and source, up to `LETTERS_AT_ONCE` in each group."""
-    together: list[DeadLetter] = []
-    for letter in letters:
-        is_next = together and (letter.queue, letter.source) == (together[0].queue, together[0].source)
-        if together and (not is_next or len(together) == LETTERS_AT_ONCE):
+    for _, same in groupby(letters, attrgetter("queue", "source")):
+        while together := list(islice(same, LETTERS_AT_ONCE)):
             yield together
-            together = []
-        together.append(letter)
-    if together:
-        yield together

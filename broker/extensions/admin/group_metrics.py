@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.admin.group_lag import GroupOffsets, with_starts, with_uncommitted
-from millstream.broker.extensions.admin.text_format import family, labels, single
+from millstream.broker.extensions.admin.text_format import Sample, family, labels, single
 from millstream.broker.extensions.admin.unread_times import Position, UnreadTimes
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.end_offsets import Connect, end_offsets, start_offsets
@@ -142,6 +142,15 @@ def _of_partitions(groups: Sequence[GroupLag]) -> Iterator[str]:
     """The metrics of each group in each partition.
 
     Their number grows with groups times partitions, so each metric is cut off after PARTITIONS_MAX samples."""
+
+    def samples(label: str, values_of: Callable[[GroupLag], Mapping[TopicPartition, float]]) -> Iterator[Sample]:
+        every = (
+            (labels(**{label: group.offsets.group_id}, topic=topic, partition=index), value)
+            for group in groups
+            for (topic, index), value in values_of(group).items()
+        )
+        return islice(every, PARTITIONS_MAX)
+
     count = sum(len(group.offsets.committed) + len(group.offsets.uncommitted) for group in groups)
     yield from single(
         "millstream_group_partitions_left_out",
@@ -151,38 +160,17 @@ def _of_partitions(groups: Sequence[GroupLag]) -> Iterator[str]:
     yield from family(
         "kafka_consumergroup_lag",
         "Records of a partition that a group has not committed yet.",
-        islice(
-            (
-                (labels(consumergroup=group.offsets.group_id, topic=topic, partition=index), lag)
-                for group in groups
-                for (topic, index), lag in group.records.items()
-            ),
-            PARTITIONS_MAX,
-        ),
+        samples("consumergroup", lambda group: group.records),
     )
     yield from family(
         "kafka_consumergroup_group_lag_seconds",
         "Age of the oldest record of a partition that a group has not committed yet.",
-        islice(
-            (
-                (labels(group=group.offsets.group_id, topic=topic, partition=index), lag)
-                for group in groups
-                for (topic, index), lag in group.seconds.items()
-            ),
-            PARTITIONS_MAX,
-        ),
+        samples("group", lambda group: group.seconds),
     )
     yield from family(
         "kafka_consumergroup_current_offset",
         "Committed offset of a group.",
-        islice(
-            (
-                (labels(consumergroup=group.offsets.group_id, topic=topic, partition=index), offset)
-                for group in groups
-                for (topic, index), offset in group.offsets.committed.items()
-            ),
-            PARTITIONS_MAX,
-        ),
+        samples("consumergroup", lambda group: group.offsets.committed),
     )
 
 

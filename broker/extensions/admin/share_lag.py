@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
+from millstream.broker.client.share_groups import offsets_request
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
@@ -13,11 +14,7 @@ from millstream.broker.handlers import describe_share_group_offsets
 from millstream.broker.network.request import RequestContext, internal_session
 from millstream.protocol import TopicPartition
 from millstream.protocol.api_keys import ApiKey
-from millstream.protocol.messages.share_groups import (
-    DescribeShareGroupOffsetsRequest,
-    DescribeShareGroupOffsetsRequestGroup,
-    DescribeShareGroupOffsetsResponseTopic,
-)
+from millstream.protocol.messages.share_groups import DescribeShareGroupOffsetsResponseTopic
 
 DESCRIBE_OFFSETS_VERSION = 1
 # The most share groups whose offsets are requested, because each one costs time. Other groups are shown without a lag.
@@ -52,12 +49,9 @@ async def add_share_offsets(groups: Sequence[GroupOffsets], services: Services) 
     context = RequestContext(
         ApiKey.DESCRIBE_SHARE_GROUP_OFFSETS, DESCRIBE_OFFSETS_VERSION, 0, internal_session(services.node_id)
     )
-    request = DescribeShareGroupOffsetsRequest(
-        groups=[DescribeShareGroupOffsetsRequestGroup(group_id=name, topics=None) for name in shared]
-    )
     try:
         async with asyncio.timeout(TIMEOUT_MS / 1000):
-            response = await describe_share_group_offsets.handle(services, context, request)
+            response = await describe_share_group_offsets.handle(services, context, offsets_request(shared))
     except TimeoutError:
         return list(groups)
     topics = {group.group_id: group.topics for group in response.groups}

@@ -9,7 +9,6 @@ from typing import Any
 from millstream.broker.client.group_members import NEWER_PROTOCOLS, Member, classic_members_of, members_of
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection, PeerUnreachable
-from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.groups import CLASSIC_PROTOCOL, DescribeGroupsRequest, DescribeGroupsResponse
 
@@ -21,26 +20,12 @@ DOES_NOT_EXIST = "Dead"
 
 
 @dataclass(frozen=True, slots=True)
-class MemberView:
-    """One member of a group.
-
-    `protocol` is the group protocol that the member uses: "classic", "consumer", "share" or "streams"."""
-
-    client_id: str
-    host: str
-    member_id: str
-    protocol: str
-
-
-@dataclass(frozen=True, slots=True)
 class GroupMembers:
-    """The state and members of a group.
-
-    `group_type` has the same values as `MemberView.protocol`. `members` has each member with its partitions."""
+    """The state and members of a group. `group_type` has the same values as `Member.protocol`."""
 
     group_type: str
     state: str
-    members: Sequence[tuple[MemberView, Sequence[TopicPartition]]]
+    members: Sequence[Member]
 
 
 # Stands for a group with topics that the visitor may not describe. The protocol hides its state and its members.
@@ -54,7 +39,7 @@ async def describe_groups(peer: PeerConnection, names: Sequence[str]) -> Mapping
     request = DescribeGroupsRequest(groups=list(names))
     classic = await peer.send(request, DescribeGroupsResponse, version=DESCRIBE_GROUPS_VERSION, timeout_ms=TIMEOUT_MS)
     found = {
-        group.group_id: _view(CLASSIC_PROTOCOL, group.group_state, classic_members_of(group))
+        group.group_id: GroupMembers(CLASSIC_PROTOCOL, group.group_state, classic_members_of(group))
         for group in classic.groups
         if not group.error_code and group.group_state != DOES_NOT_EXIST
     }
@@ -79,10 +64,5 @@ async def _describe_newer(peer: PeerConnection, name: str) -> GroupMembers | Non
         if group.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             return HIDDEN
         if not group.error_code:
-            return _view(protocol, group.group_state, members_of(group, protocol))
+            return GroupMembers(protocol, group.group_state, members_of(group, protocol))
     return None
-
-
-def _view(group_type: str, state: str, members: Sequence[Member]) -> GroupMembers:
-    views = [MemberView(each.client_id, each.host.removeprefix("/"), each.member_id, each.protocol) for each in members]
-    return GroupMembers(group_type, state, [(view, each.assignment) for view, each in zip(views, members, strict=True)])

@@ -15,7 +15,6 @@ from millstream.broker.extensions.console.groups.group_actions import (
     reset_effect,
     rest_line,
 )
-from millstream.broker.extensions.console.groups.group_members import MemberView
 from millstream.broker.extensions.console.groups.group_views import (
     GROUPS_MAX,
     GroupCauses,
@@ -23,6 +22,7 @@ from millstream.broker.extensions.console.groups.group_views import (
     GroupSummary,
     GroupView,
     LagView,
+    MemberView,
     lag_text,
 )
 from millstream.broker.extensions.console.groups.lag_history import LagSample

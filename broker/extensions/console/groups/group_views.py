@@ -12,14 +12,14 @@ from itertools import chain
 from millstream.broker.client.client import Client
 from millstream.broker.client.group_history import Event, Recent
 from millstream.broker.client.groups import describe_group
-from millstream.broker.client.share_groups import is_paused
+from millstream.broker.client.share_groups import is_paused, offsets_request
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.extensions.admin.group_metrics import GroupLag, LagReader
 from millstream.broker.extensions.admin.share_lag import DESCRIBE_OFFSETS_VERSION, with_offsets
 from millstream.broker.extensions.console.gateway.nodes import ask_coordinators, require_listed
 from millstream.broker.extensions.console.gateway.visitor import Visitor
-from millstream.broker.extensions.console.groups.group_members import HIDDEN, GroupMembers, MemberView, describe_groups
+from millstream.broker.extensions.console.groups.group_members import HIDDEN, GroupMembers, describe_groups
 from millstream.broker.extensions.console.groups.lag_history import LagHistory
 from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.rendering.layout import at_least
@@ -39,11 +39,7 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetFetchResponseGroup,
 )
 from millstream.protocol.messages.groups import SHARE_PROTOCOL, ListGroupsRequest, ListGroupsResponse
-from millstream.protocol.messages.share_groups import (
-    DescribeShareGroupOffsetsRequest,
-    DescribeShareGroupOffsetsRequestGroup,
-    DescribeShareGroupOffsetsResponse,
-)
+from millstream.protocol.messages.share_groups import DescribeShareGroupOffsetsResponse
 
 GROUPS_MAX = 200
 # How many groups one OffsetFetch request names. A larger response would take too long to decode.
@@ -52,6 +48,18 @@ LAGS_SHOWN = 5
 LIST_GROUPS_VERSION = 4
 # The last version that identifies topics by name.
 OFFSET_FETCH_VERSION = 9
+
+
+@dataclass(frozen=True, slots=True)
+class MemberView:
+    """One member of a group.
+
+    `protocol` is the group protocol that the member uses: "classic", "consumer", "share" or "streams"."""
+
+    client_id: str
+    host: str
+    member_id: str
+    protocol: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -311,7 +319,7 @@ async def group_names(visitor: Visitor, peer: PeerConnection, text: str = "") ->
 
 async def _queue(peer: PeerConnection, node_id: int, name: str, about: GroupMembers) -> _Found:
     response = await peer.send(
-        DescribeShareGroupOffsetsRequest(groups=[DescribeShareGroupOffsetsRequestGroup(group_id=name, topics=None)]),
+        offsets_request([name]),
         DescribeShareGroupOffsetsResponse,
         version=DESCRIBE_OFFSETS_VERSION,
         timeout_ms=TIMEOUT_MS,
@@ -334,8 +342,8 @@ def _committed(group: OffsetFetchResponseGroup) -> Steps[dict[TopicPartition, in
 
 def _assigned_topics(visitor: Visitor, group: GroupMembers) -> Steps[frozenset[str]]:
     topics = set()
-    for _, assigned in group.members:
-        topics |= {topic for topic, _ in assigned}
+    for member in group.members:
+        topics |= {topic for topic, _ in member.assignment}
         yield
     visible = []
     for topic in topics:
@@ -379,10 +387,10 @@ def _view(found: _Found, lag: GroupLag, ends: Mapping[TopicPartition, int]) -> S
     members = []
     readers: dict[TopicPartition, MemberView] = {}
     readers_of: Counter[TopicPartition] = Counter()
-    for member, assigned in found.described.members:
-        members.append(member)
-        readers |= dict.fromkeys(assigned, member)
-        readers_of.update(assigned)
+    for each in found.described.members:
+        members.append(MemberView(each.client_id, each.host.removeprefix("/"), each.member_id, each.protocol))
+        readers |= dict.fromkeys(each.assignment, members[-1])
+        readers_of.update(each.assignment)
         yield
     partitions = []
     for key in chain(found.offsets.committed, found.offsets.uncommitted):

@@ -11,13 +11,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from http import HTTPStatus
 
-from millstream.broker.client.share_groups import Queue, queue_request, read_queue
+from millstream.broker.client.share_groups import describe_queue
 from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE, PAUSE
-from millstream.broker.extensions.admin.share_lag import DESCRIBE_OFFSETS_VERSION
 from millstream.broker.extensions.console.confirmation import Effect, Form, Unchanged, confirm, effect_of, is_from_page
-from millstream.broker.extensions.console.gateway.nodes import ask_nodes
+from millstream.broker.extensions.console.gateway.nodes import TIMEOUT_S
 from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_GROUP_SETTINGS
-from millstream.broker.extensions.console.gateway.visitor import Visitor, refusal
+from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.groups.group_views import GroupReader, GroupView
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_side
 from millstream.broker.extensions.console.messages.message_section import content_text, short_text
@@ -40,18 +39,14 @@ from millstream.broker.extensions.console.rendering.layout import (
     problems,
 )
 from millstream.broker.extensions.console.rendering.times import time_element
-from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.metadata import name_some
-from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.queues import plan_pause
 from millstream.broker.operations.redrives import Choice, Redrive, plan_redrive
 from millstream.broker.schemas.values.framing import schema_names
 from millstream.broker.security import DESCRIBE_GROUP, READ_TOPIC
 from millstream.broker.text.printing import count_text
-from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
-from millstream.protocol.messages.share_groups import DescribeShareGroupOffsetsResponse
 from millstream.protocol.records import Record
 
 FAILED_SHOWN = 50
@@ -226,30 +221,14 @@ async def queue_view(visitor: Visitor, group: GroupView, redriver: Redriver) -> 
     Raises HttpError if this is no share group, or if its coordinator does not answer."""
     if group.group_type != SHARE_PROTOCOL:
         raise HttpError(HTTPStatus.NOT_FOUND, f"group {group.group} is no share group, so it has no queue")
-    notes: list[str] = []
-
-    async def ask(_: int, peer: PeerConnection) -> Queue:
-        response = await peer.send(
-            queue_request(group.group),
-            DescribeShareGroupOffsetsResponse,
-            version=DESCRIBE_OFFSETS_VERSION,
-            timeout_ms=TIMEOUT_MS,
-        )
-        return read_queue(response)
-
-    try:
-        answered = await ask_nodes([group.coordinator], visitor.connect, ask, "The jobs", notes)
-    except KafkaError as error:
-        raise refusal(error.code, error.message) from None
-    if not answered:
-        raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, " ".join(notes))
-    found = list(answered[0].partitions.values())
+    queue = await run_operation(visitor, partial(describe_queue, group=group.group), TIMEOUT_S)
+    found = list(queue.partitions.values())
     due = [each.next_due_ms for each in found if each.next_due_ms is not None]
     waiting = [(each.lag or 0) - each.delayed - each.in_work - each.retried - each.waiting_letters for each in found]
     is_known = group.lag is not None and all(each.lag is not None or each.start is None for each in found)
     view = QueueView(
         group=group.group,
-        paused=answered[0].is_paused,
+        paused=queue.is_paused,
         waiting=sum(max(0, count) for count in waiting) if is_known else None,
         delayed=sum(each.delayed for each in found),
         next_due_ms=min(due, default=None),
@@ -260,7 +239,7 @@ async def queue_view(visitor: Visitor, group: GroupView, redriver: Redriver) -> 
         expired_locks=sum(each.expired_locks for each in found),
         notes=[
             f"Failed jobs of {topic}, partition {partition}, cannot be kept: {each.problem}."
-            for (topic, partition), each in answered[0].partitions.items()
+            for (topic, partition), each in queue.partitions.items()
             if each.problem
         ],
     )
