@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import dataclasses
 import heapq
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Literal, TypeVar
@@ -129,54 +129,58 @@ class TopicDetails:
 async def topic_list(visitor: Visitor, query: TopicQuery, reader: LogReader, slices: Slices) -> TopicList:
     if query.sort == "size" and not visitor.may(DESCRIBE_SIZES):
         query = dataclasses.replace(query, sort="name")
-    matching = await slices.run(_matching_topics(visitor, query))
-    if query.sort == "rate":
-        logs = await reader.read_with_rates(matching)
-        topics = await slices.run(_shown_topics(visitor, matching, logs, query))
-    else:
-        earlier = await reader.read_for_order(matching) if query.sort in ("records", "size") else PartitionLogs()
-        topics = await slices.run(_shown_topics(visitor, matching, earlier, query))
-        logs = await reader.read_with_rates(topics)
+    topics, found = await slices.run(_matching_topics(visitor, query))
+    if query.sort in ("records", "size"):
+        topics = await slices.run(_largest(topics, await reader.read_for_order(topics), query))
+    logs = await reader.read_with_rates(topics)
     rows = await slices.run(_topic_rows(visitor, topics, logs, query))
-    return TopicList(rows, len(matching), [*visitor.view.doubts(), *logs.notes])
+    return TopicList(rows, found, [*visitor.view.doubts(), *logs.notes])
 
 
-def _matching_topics(visitor: Visitor, query: TopicQuery) -> Steps[list[TopicImage]]:
+def _matching_topics(visitor: Visitor, query: TopicQuery) -> Steps[tuple[list[TopicImage], int]]:
+    """The matching topics whose offsets and sizes the page must read, and the number of all matching topics.
+
+    If the sort order does not depend on offsets or sizes, only the topics that the page will show are returned."""
     text = query.text.lower()
     topics = []
     for topic in (yield from visitor.view.topics()):
         if text in topic.name.lower() and (query.with_internal or not topic.internal):
             topics.append(topic)
         yield
-    return topics
+    found = len(topics)
+    sign = -1 if query.is_descending else 1
+    if query.sort == "name":
+        topics = yield from _first_ones(topics, lambda topic: topic.name, query.skip, is_descending=query.is_descending)
+    elif query.sort == "partitions":
+        topics = yield from _first_ones(topics, lambda topic: (sign * len(topic.partitions), topic.name), query.skip)
+    elif query.sort == "retention":
+        with_limits = []
+        for topic in topics:
+            retention = topic_retention(visitor, topic.name)
+            with_limits.append(([sign * limit for limit in retention.limits()] if retention else [], topic))
+            yield
+        first = yield from _first_ones(with_limits, lambda pair: (pair[0], pair[1].name), query.skip)
+        topics = [topic for _, topic in first]
+    return topics, found
 
 
-def _shown_topics(
-    visitor: Visitor, topics: list[TopicImage], logs: PartitionLogs, query: TopicQuery
-) -> Steps[list[TopicImage]]:
-    """The topics of this page of the list, in its order.
+def _largest(topics: list[TopicImage], logs: PartitionLogs, query: TopicQuery) -> Steps[list[TopicImage]]:
+    """The topics that the list shows when it is sorted by records or size.
 
     They are chosen before the rows are built, because building a row for every topic would take much longer."""
-    if query.sort == "name":
-        return (yield from _first_ones(topics, lambda topic: topic.name, query.skip, is_descending=query.is_descending))
     sign = -1 if query.is_descending else 1
-    ranks = {}
+    by_size = query.sort == "size"
+    totals = []
     for topic in topics:
-        ranks[topic.name] = [sign * each for each in _sorted_by(visitor, topic, logs, query.sort)]
+        total = 0
+        for assigned in topic.partitions:
+            log = logs.found.get((topic.name, assigned.partition))
+            if log is not None:
+                total += log.size_bytes if by_size else max(0, log.end_offset - log.start_offset)
+        totals.append((sign * total, topic.name, topic))
         yield
-    return (yield from _first_ones(topics, lambda topic: (ranks[topic.name], topic.name), query.skip))
-
-
-def _sorted_by(visitor: Visitor, topic: TopicImage, logs: PartitionLogs, sort: SortKey) -> Sequence[float]:
-    match sort:
-        case "partitions":
-            return [len(topic.partitions)]
-        case "retention":
-            return retention.limits() if (retention := topic_retention(visitor, topic.name)) else []
-        case "rate":
-            return [logs.records_per_second.get(topic.name, 0)]
-    found = filter(None, (logs.found.get((topic.name, each.partition)) for each in topic.partitions))
-    return [sum(log.size_bytes if sort == "size" else max(0, log.end_offset - log.start_offset) for log in found)]
+    first = yield from _first_ones(totals, lambda each: each[:2], query.skip)
+    return [topic for _, _, topic in first]
 
 
 def _topic_rows(
@@ -185,13 +189,18 @@ def _topic_rows(
     rows = []
     for topic in topics:
         rows.append((yield from _topic_row(visitor, topic, logs)))
-    # The topics were chosen by earlier numbers.
     sign = -1 if query.is_descending else 1
     if query.sort == "records":
-        rows.sort(key=lambda row: (sign * (row.records or 0), row.name))
+        rows = yield from _first_ones(rows, lambda row: (sign * (row.records or 0), row.name))
     elif query.sort == "size":
-        rows.sort(key=lambda row: (sign * (row.size_bytes or 0), row.name))
-    return rows
+        rows = yield from _first_ones(rows, lambda row: (sign * (row.size_bytes or 0), row.name))
+    elif query.sort == "rate":
+        rows = yield from _first_ones(rows, lambda row: (sign * (row.records_per_second or 0), row.name), query.skip)
+    shown = []
+    for row in rows:
+        shown.append(dataclasses.replace(row, retention=topic_retention(visitor, row.name)))
+        yield
+    return shown
 
 
 def _first_ones(
@@ -213,7 +222,7 @@ async def topic_details(visitor: Visitor, topic: TopicImage, reader: LogReader, 
 
 
 def _topic_details(visitor: Visitor, topic: TopicImage, logs: PartitionLogs) -> Steps[TopicDetails]:
-    summary = yield from _topic_row(visitor, topic, logs)
+    summary = yield from _topic_row(visitor, topic, logs, topic_retention(visitor, topic.name))
     partitions = []
     for assigned in topic.partitions[:PARTITIONS_MAX]:
         log = logs.found.get((topic.name, assigned.partition))
@@ -253,7 +262,9 @@ def _permissions_of_topic(visitor: Visitor, name: str) -> Steps[list[str] | None
     return sorted(found)
 
 
-def _topic_row(visitor: Visitor, topic: TopicImage, logs: PartitionLogs) -> Steps[TopicRow]:
+def _topic_row(
+    visitor: Visitor, topic: TopicImage, logs: PartitionLogs, retention: Retention | None = None
+) -> Steps[TopicRow]:
     records = offline = under_replicated = 0
     sizes = []
     for assigned in topic.partitions:
@@ -271,7 +282,7 @@ def _topic_row(visitor: Visitor, topic: TopicImage, logs: PartitionLogs) -> Step
         records=None if size_bytes is None else records,
         size_bytes=size_bytes if visitor.may(DESCRIBE_SIZES) else None,
         records_per_second=logs.records_per_second.get(topic.name),
-        retention=topic_retention(visitor, topic.name),
+        retention=retention,
         is_internal=topic.internal,
         offline_partitions=offline,
         under_replicated_partitions=under_replicated,
