@@ -85,7 +85,7 @@ class Client:
     """Client for one cluster. Opens connections to its brokers on demand."""
 
     def __init__(self, bootstrap: Bootstrap) -> None:
-        self._bootstrap = bootstrap
+        self.bootstrap = bootstrap
         self._connections: dict[Address, Connection] = {}
         self._brokers: dict[int, Address] = {}
         self._leaders: dict[TopicPartition, int] = {}
@@ -105,25 +105,21 @@ class Client:
     @property
     def user(self) -> str | None:
         """The user that logs in, if it is known."""
-        return self._bootstrap.security.user if self._bootstrap.security else None
-
-    @property
-    def bootstrap(self) -> Bootstrap:
-        return self._bootstrap
+        return self.bootstrap.security.user if self.bootstrap.security else None
 
     @property
     def tls(self) -> ssl.SSLContext | None:
         """What the connections are encrypted with, if they are."""
-        return self._bootstrap.security.context if self._bootstrap.security else None
+        return self.bootstrap.security.context if self.bootstrap.security else None
 
     @property
     def timeout_ms(self) -> int:
         """How long brokers may take for an operation."""
-        return round(self._bootstrap.timeout_s * 1000)
+        return round(self.bootstrap.timeout_s * 1000)
 
     def twin(self) -> Client:
         """A client with connections of its own, which begins with the brokers that this one knows."""
-        twin = Client(self._bootstrap)
+        twin = Client(self.bootstrap)
         twin._brokers, twin._preferred, twin._has_connected = self._brokers, self._preferred, self._has_connected
         return twin
 
@@ -149,12 +145,12 @@ class Client:
         for connection in self._connections.values():
             if connection.is_usable:
                 return connection
-        deadline_s, notify = monotonic_s() + self._bootstrap.start_wait_s, self._bootstrap.on_start_wait
+        deadline_s, notify = monotonic_s() + self.bootstrap.start_wait_s, self.bootstrap.on_start_wait
         while True:
             try:
                 return self._connect_to_any()
             except Unreachable as error:
-                if self._has_connected or not self._bootstrap.start_wait_s:
+                if self._has_connected or not self.bootstrap.start_wait_s:
                     raise
                 if notify is not None:
                     notify(error)
@@ -166,7 +162,7 @@ class Client:
     def _connect_to_any(self) -> Connection:
         failures: list[Unreachable] = []
         # Brokers known from metadata are tried too, in case all bootstrap servers have stopped.
-        for address in dialer.as_looked_up([*self._preferred, *self._bootstrap.addresses, *self._brokers.values()]):
+        for address in dialer.as_looked_up([*self._preferred, *self.bootstrap.addresses, *self._brokers.values()]):
             try:
                 connection = self._connect(address)
             except Unreachable as error:
@@ -250,7 +246,7 @@ class Client:
                     else:
                         self.disconnect()
                         may_pass = self._has_connected and not isinstance(error, TimedOut)
-                    if not may_pass or monotonic_s() > failed_s + self._bootstrap.timeout_s:
+                    if not may_pass or monotonic_s() > failed_s + self.bootstrap.timeout_s:
                         raise
                     failed_s = min(failed_s, monotonic_s())
                     self.retrying = Failure(str(error), failed_s)
@@ -368,9 +364,9 @@ class Client:
     def _new_connection(self, address: Address) -> Connection:
         return Connection(
             *address,
-            timeout_s=self._bootstrap.timeout_s,
-            security=self._bootstrap.security,
-            client_id=self._bootstrap.client_id,
+            timeout_s=self.bootstrap.timeout_s,
+            security=self.bootstrap.security,
+            client_id=self.bootstrap.client_id,
         )
 
 

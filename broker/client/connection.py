@@ -11,7 +11,7 @@ import struct
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from millstream.broker.client.dialing import dialer
 from millstream.broker.client.errors import (
@@ -33,7 +33,6 @@ from millstream.protocol.messages import RESPONSES
 from millstream.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 
 if TYPE_CHECKING:
-    from millstream.broker.security import ClientExchange
     from millstream.broker.security.client import ClientSecurity
 
 Address = tuple[str, int]
@@ -60,10 +59,6 @@ _SIZE = struct.Struct(">i")
 _UNSUPPORTED_VERSION = ErrorCode.UNSUPPORTED_VERSION.to_bytes(2)
 
 R = TypeVar("R", bound=Response)
-
-
-class _Exchange(Protocol):
-    def __call__(self, request: Request, response_class: type[R], version: int) -> R: ...
 
 
 class Connection:
@@ -104,15 +99,18 @@ class Connection:
         # The mechanisms that the listener offers. Empty without a login.
         self.sasl_mechanisms: list[str] = []
         self._socket = connected or _open_transport((host, port), timeout_s, security)
-        with _closed_on_error(self._socket):
+        try:
             self._socket.settimeout(timeout_s)
             limit_retransmissions(self._socket, UNACKNOWLEDGED_S_MAX)
             # Minimum and maximum supported version, by API key.
-            self.api_versions = _api_versions(self._exchange, self.address)
+            self.api_versions = self._request_versions()
             if self._new_login is not None:
                 self._log_in()
                 # A broker may offer more APIs after the login.
-                self.api_versions = _api_versions(self._exchange, self.address)
+                self.api_versions = self._request_versions()
+        except BaseException:
+            self.close()
+            raise
 
     @property
     def is_usable(self) -> bool:
@@ -205,13 +203,37 @@ class Connection:
     def close(self) -> None:
         self._socket.close()
 
+    def _request_versions(self) -> dict[int, tuple[int, int]]:
+        request = ApiVersionsRequest(client_software_name="millstream", client_software_version="0")
+        with self._request():
+            response = self._exchange(request, ApiVersionsResponse, 3)
+            if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
+                response = self._exchange(ApiVersionsRequest(), ApiVersionsResponse, 0)
+        if response.error_code != ErrorCode.NONE:
+            code = ErrorCode(response.error_code)
+            raise ClientError(f"the broker at {self.address} rejected the ApiVersions request: {code.name}")
+        return {entry.api_key: (entry.min_version, entry.max_version) for entry in response.api_keys}
+
     def _log_in(self) -> None:
+        # Imported late, to keep the start of the commands fast that need no login.
+        from millstream.broker.security import LoginFailed, next_login_request
+
         assert self._new_login is not None
         time.sleep(max(0.0, self._logged_in_s + LOGIN_INTERVAL_S_MIN - monotonic_s()))
+        response: Response | None = None
         with self._request():
-            exchange = _login_exchange(self._socket, self.address, self._client_id)
             login = self._new_login(self._host)
-            lifetime_s, self.sasl_mechanisms = _log_in(exchange, login, self.api_versions, self.address)
+            try:
+                while (step := next_login_request(login, response)) is not None:
+                    request, response_class, version = step
+                    # Kafka 2.1 only has version 0 of SaslAuthenticate.
+                    _, newest = self.api_versions.get(_api_of(request), (version, version))
+                    response = self._exchange(request, response_class, min(version, newest))
+                    self.sasl_mechanisms = getattr(response, "mechanisms", self.sasl_mechanisms)
+            except LoginFailed as error:
+                code = getattr(response, "error_code", ErrorCode.NONE)
+                raise LoginRefused(f"the login at {self.address} failed: {error}", code) from None
+        lifetime_s = getattr(response, "session_lifetime_ms", 0) / 1000 or math.inf
         self._logged_in_s = monotonic_s()
         self._next_login_s = self._logged_in_s + LOGIN_REPEATED_AFTER * lifetime_s
 
@@ -225,8 +247,10 @@ class Connection:
         self._is_in_request = False
 
     def _exchange(self, request: Request, response_class: type[R], version: int) -> R:
-        with self._request():
-            return _exchange(self._socket, request, response_class, self._next_header(request, version))
+        """Send a request and read its response. Call it within `_request`."""
+        header = self._next_header(request, version)
+        _write(self._socket, request, header)
+        return _receive(self._socket, response_class, header)
 
     def _next_header(self, request: Request, version: int) -> RequestHeader:
         self._correlation_id += 1
@@ -237,11 +261,10 @@ def open_socket(
     address: Address, timeout_s: float, security: ClientSecurity | None = None, *, client_id: str = CLIENT_ID
 ) -> socket.socket:
     """Connect to a broker, with TLS and a login if `security` has them."""
-    connected = _open_transport(address, timeout_s, security)
-    if security is not None and security.new_login is not None:
-        with _closed_on_error(connected):
-            exchange = _login_exchange(connected, _text(address), client_id)
-            _log_in(exchange, security.new_login(address[0]), _api_versions(exchange, _text(address)), _text(address))
+    if security is None or security.new_login is None:
+        return _open_transport(address, timeout_s, security)
+    connected = Connection(*address, timeout_s=timeout_s, security=security, client_id=client_id)._socket
+    limit_retransmissions(connected, 0)  # the caller may send requests of any size
     return connected
 
 
@@ -276,57 +299,7 @@ def _encrypted(connected: socket.socket, context: ssl.SSLContext, address: Addre
         ) from None
 
 
-def _login_exchange(connected: socket.socket, address: str, client_id: str) -> _Exchange:
-    def exchange(request: Request, response_class: type[R], version: int) -> R:
-        with _lost(address):
-            return _exchange(connected, request, response_class, RequestHeader(_api_of(request), version, 0, client_id))
-
-    return exchange
-
-
-def _log_in(
-    exchange: _Exchange, login: ClientExchange, offered: dict[int, tuple[int, int]], address: str
-) -> tuple[float, list[str]]:
-    """Returns for how many seconds the login is valid, and the SASL mechanisms of the listener.
-
-    `offered` are the broker's API versions: Kafka 2.1 only has version 0 of SaslAuthenticate."""
-    # Imported late, to keep the start of the commands fast that need no login.
-    from millstream.broker.security import LoginFailed, next_login_request
-
-    response: Response | None = None
-    mechanisms: list[str] = []
-    try:
-        step = next_login_request(login)
-        while step is not None:
-            request, response_class, version = step
-            _, newest = offered.get(_api_of(request), (version, version))
-            response = exchange(request, response_class, min(version, newest))
-            mechanisms = getattr(response, "mechanisms", mechanisms)
-            step = next_login_request(login, response)
-    except LoginFailed as error:
-        code = getattr(response, "error_code", ErrorCode.NONE)
-        raise LoginRefused(f"the login at {address} failed: {error}", code) from None
-    return getattr(response, "session_lifetime_ms", 0) / 1000 or math.inf, mechanisms
-
-
-def _api_versions(exchange: _Exchange, address: str) -> dict[int, tuple[int, int]]:
-    request = ApiVersionsRequest(client_software_name="millstream", client_software_version="0")
-    response = exchange(request, ApiVersionsResponse, 3)
-    if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
-        response = exchange(ApiVersionsRequest(), ApiVersionsResponse, 0)
-    if response.error_code != ErrorCode.NONE:
-        code = ErrorCode(response.error_code)
-        raise ClientError(f"the broker at {address} rejected the ApiVersions request: {code.name}")
-    return {entry.api_key: (entry.min_version, entry.max_version) for entry in response.api_keys}
-
-
 # --- bytes on a socket --------------------------------------------------------------------------------------------
-
-
-def _exchange(connected: socket.socket, request: Request, response_class: type[R], header: RequestHeader) -> R:
-    """Send a request and read its response. Raises OSError if the connection is lost."""
-    _write(connected, request, header)
-    return _receive(connected, response_class, header)
 
 
 def _receive(connected: socket.socket, response_class: type[R], header: RequestHeader) -> R:
@@ -377,15 +350,6 @@ def _is_readable(connected: socket.socket) -> bool:
     with selectors.DefaultSelector() as selector:
         selector.register(connected, selectors.EVENT_READ)
         return bool(selector.select(0))
-
-
-@contextmanager
-def _closed_on_error(connected: socket.socket) -> Iterator[None]:
-    try:
-        yield
-    except BaseException:
-        connected.close()
-        raise
 
 
 @contextmanager

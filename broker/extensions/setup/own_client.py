@@ -120,8 +120,8 @@ class OwnClient(Client):
         self._own_connections.require_open()
         if address == self._own_address:
             return Connection(*address, timeout_s=TIMEOUT_S, connected=self._own_connections.open())
-        if self._bootstrap.security is not None and self._bootstrap.security.problem:
-            raise ClientError(self._bootstrap.security.problem)
+        if self.bootstrap.security is not None and self.bootstrap.security.problem:
+            raise ClientError(self.bootstrap.security.problem)
         return super()._new_connection(address)
 
 

@@ -62,7 +62,7 @@ class BlockingClient(Client):
         raise Unreachable(f"no active node has the address {host_and_port(*address)}")
 
     def _connection_to(self, node_id: int) -> Connection:
-        return _Connection(self._connect_to, node_id, self._loop, self._bootstrap.timeout_s)
+        return _Connection(self._connect_to, node_id, self._loop, self.bootstrap.timeout_s)
 
 
 class _Connection(Connection):
