@@ -128,9 +128,14 @@ def list_configured(client: Client, kind: ResourceType) -> list[str]:
     """The resources of this kind that have settings. Empty if the cluster cannot list them (before Kafka 4.1)."""
     if client.any().api_versions.get(ApiKey.LIST_CONFIG_RESOURCES, (0, 0))[1] < LIST_ANY_KIND_MIN_VERSION:
         return []
-    response = client.send_to_any(ListConfigResourcesRequest(resource_types=[kind]), ListConfigResourcesResponse)
+    return [name for _, name in list_config_resources(client, [kind])]
+
+
+def list_config_resources(client: Client, kinds: list[int]) -> list[tuple[int, str]]:
+    """The kind and the name of each resource that has settings. Without `kinds`, those of all kinds."""
+    response = client.send_to_any(ListConfigResourcesRequest(resource_types=kinds), ListConfigResourcesResponse)
     check(response.error_code, None, about="cannot list the resources")
-    return [each.resource_name for each in response.config_resources]
+    return [(each.resource_type, each.resource_name) for each in response.config_resources]
 
 
 def alter_configs(

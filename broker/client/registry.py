@@ -7,7 +7,7 @@ import re
 import ssl
 from http import HTTPStatus
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 from millstream.broker.client.connection import CONNECT_TIMEOUT_S
 from millstream.broker.client.errors import ClientError, InvalidArgument
@@ -108,6 +108,11 @@ class _Node:
         except FAILURES as error:
             raise ClientError(f"the schema registry at {self.address} does not answer: {reason_of(error)}") from None
         return response.status, content
+
+
+def quoted(subject: str) -> str:
+    """The name of a subject as a part of a path."""
+    return quote(subject, safe="", errors="surrogateescape")
 
 
 def split_addresses(url: str) -> list[tuple[str, str]]:

@@ -7,10 +7,9 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Any, NamedTuple
-from urllib.parse import quote
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.registry import RegistryClient, RegistryRefused
+from millstream.broker.client.registry import RegistryClient, RegistryRefused, quoted
 
 _VERSION = re.compile(r"\{oldSchemaVersion: (\d+)\}(?=, \{oldSchema: )")
 _LEVEL = re.compile(r"\{compatibility: '(\w+)'\}")
@@ -26,7 +25,7 @@ class Conflict(NamedTuple):
 
 def find_conflict(registry: RegistryClient, subject: str, request: Mapping[str, Any]) -> Conflict | None:
     """None if the subject would accept the schema in `request`. Raises ClientError."""
-    path = f"/compatibility/subjects/{_quoted(subject)}/versions"
+    path = f"/compatibility/subjects/{quoted(subject)}/versions"
     try:
         result = registry.ask("POST", f"{path}?verbose=true", request)
     except RegistryRefused as error:
@@ -37,7 +36,7 @@ def find_conflict(registry: RegistryClient, subject: str, request: Mapping[str, 
         return None if result.get("is_compatible") is True else conflict_in(_messages(result))
     # Karapace, Redpanda and Apicurio 2 check only against one version at a time.
     level = level_of(registry, subject)
-    versions = sorted(registry.get(f"/subjects/{_quoted(subject)}/versions") or (), reverse=True)
+    versions = sorted(registry.get(f"/subjects/{quoted(subject)}/versions") or (), reverse=True)
     for version in versions if (level or "").endswith("_TRANSITIVE") else versions[:1]:
         result = registry.ask("POST", f"{path}/{version}?verbose=true", request)
         if result is None:
@@ -66,14 +65,10 @@ def conflict_in(messages: Sequence[str]) -> Conflict:
 def level_of(registry: RegistryClient, subject: str) -> str | None:
     """The compatibility level that applies. None if the registry does not tell it to this user."""
     with suppress(RegistryRefused):
-        config = registry.get(f"/config/{_quoted(subject)}?defaultToGlobal=true") or registry.get("/config") or {}
+        config = registry.get(f"/config/{quoted(subject)}?defaultToGlobal=true") or registry.get("/config") or {}
         return config.get("compatibilityLevel")
     return None
 
 
 def _messages(result: Mapping[str, Any]) -> list[str]:
     return [str(each) for each in result.get("messages") or ()]
-
-
-def _quoted(subject: str) -> str:
-    return quote(subject, safe="", errors="surrogateescape")

@@ -36,7 +36,7 @@ def plan_quotas(plan: Plan, client: Client, quotas: Mapping[Entity, Quota]) -> N
             for key, value in different.items()
         ]
         change = Change("alter" if values else "create", "quota", entity_name(entity), ", ".join(details))
-        plan.add(change, partial(_make, client, wish))
+        plan.add(change, partial(wish.apply, client))
 
 
 def plan_users(plan: Plan, client: Client, users: Mapping[str, User], matches: PasswordCheck) -> None:
@@ -61,7 +61,7 @@ def plan_users(plan: Plan, client: Client, users: Mapping[str, User], matches: P
                 Credential(each, iterations.get(each, ITERATIONS_DEFAULT), user.password) for each in mechanisms
             ]
             change = Change("alter" if iterations else "create", "user", name, f"password for {', '.join(mechanisms)}")
-            make = partial(_make, client, AccessChange(passwords={name: credentials}))
+            make = partial(AccessChange(passwords={name: credentials}).apply, client)
             plan.steps.append(Step(change, make, bool(different)))
     if untested:
         plan.notes.append(
@@ -82,7 +82,7 @@ def plan_acls(plan: Plan, client: Client, acls: Mapping[Acl, Place]) -> None:
     missing = [acl for acl in acls if only(acl) not in present]
     for start in range(0, len(missing), ACLS_PER_REQUEST):
         first, *others = together = missing[start : start + ACLS_PER_REQUEST]
-        plan.add(acl_change("create", first), partial(_make, client, AccessChange(created_acls=together)))
+        plan.add(acl_change("create", first), partial(AccessChange(created_acls=together).apply, client))
         for acl in others:
             plan.add(acl_change("create", acl), lambda: True)
 
@@ -99,10 +99,6 @@ def check_administrators(client: Client, setup: Setup, pruned: Sequence[AclFilte
     except LastAdministrator as error:
         [place, *_] = (*setup.acls.values(), *(user.place for user in setup.users.values()))
         raise SetupError(Place(place.source), f"{error}, or allow a user `alter` on the cluster in the file") from None
-
-
-def _make(client: Client, change: AccessChange) -> None:
-    change.apply(client)
 
 
 def acl_change(action: str, entry: Acl | AclFilter) -> Change:

@@ -53,6 +53,10 @@ class Setting:
     value: str
 
 
+def texts_of(settings: Mapping[str, Setting]) -> dict[str, str]:
+    return {name: setting.value for name, setting in settings.items()}
+
+
 @dataclass(frozen=True, slots=True)
 class RecordsFile:
     """A file with the records that a new topic is filled with, in an input format of `millstream produce`.
@@ -134,7 +138,7 @@ class Mirror:
 
     @property
     def texts(self) -> dict[str, str]:
-        return {key: each.value for key, each in self.settings.items()}
+        return texts_of(self.settings)
 
 
 @dataclass(frozen=True, slots=True)

@@ -58,11 +58,11 @@ class Outcome:
 class Step:
     """A change, and the function that makes it.
 
-    `make` returns False if another node or command that applies the set-up has made the change first. It returns True
-    or None if it has made the change itself. A step that is no known difference is made once, and is not reported."""
+    `make` returns False if another node or command that applies the set-up has made the change first. Any other
+    result means that it has made the change. A step that is no known difference is made once, and is not reported."""
 
     change: Change
-    make: Callable[[], bool | None]
+    make: Callable[[], object]
     is_difference: bool = True
 
 
@@ -77,7 +77,7 @@ class Plan:
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
-    def add(self, change: Change, make: Callable[[], bool | None]) -> None:
+    def add(self, change: Change, make: Callable[[], object]) -> None:
         self.steps.append(Step(change, make))
 
 

@@ -6,10 +6,9 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from typing import Any
-from urllib.parse import quote
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.registry import RegistryClient, RegistryRefused
+from millstream.broker.client.registry import RegistryClient, RegistryRefused, quoted
 from millstream.broker.client.schema_checks import find_conflict
 from millstream.broker.record_files.formats import InputFormat
 from millstream.broker.record_files.parsing import Encoders
@@ -42,7 +41,7 @@ class Subjects:
                 "schemas need a schema registry: start the cluster with schema.registry.enable=true",
             )
         self._subjects = subjects
-        self._registry = registry
+        self._registry = registry or EmptyRegistry()
         # The id and version of each subject that is registered as the file has it.
         self._registered: dict[str, Mapping[str, Any]] = {}
 
@@ -98,7 +97,7 @@ class Subjects:
             raise SetupError(subject.place, str(error)) from None
 
     def _plan_level(self, plan: Plan, subject: Subject) -> bool:
-        path = f"/config/{_quoted(subject.name)}"
+        path = f"/config/{quoted(subject.name)}"
         if subject.compatibility is None:
             return False
         present = (self._ask(subject, "GET", path) or {}).get("compatibilityLevel")
@@ -111,7 +110,7 @@ class Subjects:
 
     def _find(self, subject: Subject) -> bool:
         if subject.name not in self._registered and (request := self._request(subject)) is not None:
-            found = self._ask(subject, "POST", f"/subjects/{_quoted(subject.name)}", request)
+            found = self._ask(subject, "POST", f"/subjects/{quoted(subject.name)}", request)
             if found is not None and not self._is_namesake(subject, found):
                 self._registered[subject.name] = found
         return subject.name in self._registered
@@ -120,7 +119,7 @@ class Subjects:
         """Whether a look-up has answered with a subject of another context, whose ids mean other schemas here."""
         if context_of(found.get("subject", subject.name)) == context_of(subject.name):
             return False
-        return not (self._ask(subject, "GET", f"/config/{_quoted(subject.name)}") or {}).get("alias")
+        return not (self._ask(subject, "GET", f"/config/{quoted(subject.name)}") or {}).get("alias")
 
     def _request(self, subject: Subject) -> dict[str, Any] | None:
         """The body of the request that registers a schema.
@@ -143,8 +142,7 @@ class Subjects:
         return found
 
     def _latest(self, name: str) -> Any:
-        assert self._registry is not None
-        return self._registry.get(f"/subjects/{_quoted(name)}/versions/latest")
+        return self._registry.get(f"/subjects/{quoted(name)}/versions/latest")
 
     def _check_text(self, subject: Subject) -> None:
         """Check a schema without the registry.
@@ -159,7 +157,6 @@ class Subjects:
 
     def _referred_texts(self, subject: Subject) -> dict[str, str]:
         """The texts of direct and indirect references by name. Each one comes after those that it refers to."""
-        assert self._registry is not None
         names = {subject.name}
         for each in reversed(list(self._subjects.values())):
             if each.name in names:
@@ -175,7 +172,6 @@ class Subjects:
         return texts
 
     def _check_compatibility(self, subject: Subject, request: Mapping[str, Any]) -> None:
-        assert self._registry is not None
         with _as_mistake(subject):
             conflict = find_conflict(self._registry, subject.name, request)
         if conflict is not None:
@@ -184,14 +180,23 @@ class Subjects:
             raise SetupError(subject.place, f"the registry refuses {subject.name}: {reason[:REASON_CHARACTERS_MAX]}")
 
     def _register(self, subject: Subject) -> None:
-        self._ask(subject, "POST", f"/subjects/{_quoted(subject.name)}/versions", self._request(subject))
+        self._ask(subject, "POST", f"/subjects/{quoted(subject.name)}/versions", self._request(subject))
         if not self._find(subject):
             raise ClientError(f"the schema registry accepted the schema of {subject.name}, but does not show it")
 
     def _ask(self, subject: Subject, method: str, path: str, body: Any = None) -> Any:
-        assert self._registry is not None
         with _as_mistake(subject):
             return self._registry.ask(method, path, body)
+
+
+class EmptyRegistry(RegistryClient):
+    """The registry of a new cluster."""
+
+    def __init__(self) -> None:
+        super().__init__("localhost", timeout_s=0, tls=None)
+
+    def ask(self, method: str, path: str, body: Any = None) -> None:
+        return None
 
 
 @contextmanager
@@ -202,7 +207,3 @@ def _as_mistake(subject: Subject) -> Iterator[None]:
         if not str(error.code).startswith(_REFUSALS):
             raise
         raise SetupError(subject.place, f"schema {subject.name}: {str(error)[:REASON_CHARACTERS_MAX]}") from None
-
-
-def _quoted(subject: str) -> str:
-    return quote(subject, safe="")

@@ -15,7 +15,7 @@ from millstream.broker.config.group_configs import ACCEPTED_GROUP_DEFINITIONS, D
 from millstream.broker.config.topic_configs import REMOVED_TOPIC_SETTINGS, TOPIC_DEFINITIONS
 from millstream.broker.operations.settings import SettingsChange, plan_settings
 from millstream.broker.operations.topics import BROKER_DEFAULT, Growth, NewTopic, NewTopics, plan_growth
-from millstream.broker.setup.description import Group, Setting, Setup, SetupError, Topic, suggestion
+from millstream.broker.setup.description import Group, Setup, SetupError, Topic, suggestion, texts_of
 from millstream.broker.setup.plan import Change, Plan, refused_at
 from millstream.broker.text.printing import count_text
 from millstream.broker.text.topic_names import SCHEMAS
@@ -96,7 +96,7 @@ def _new_topic(topic: Topic) -> NewTopic:
 
 def _settings_of_new(topic: Topic) -> dict[str, str]:
     # With the broker's default policy, retention would delete the registered schemas.
-    return ({"cleanup.policy": "compact"} if topic.name == SCHEMAS else {}) | _values(topic.settings)
+    return ({"cleanup.policy": "compact"} if topic.name == SCHEMAS else {}) | texts_of(topic.settings)
 
 
 def _plan_new(plan: Plan, new: NewTopics, topic: Topic) -> TopicState:
@@ -133,8 +133,9 @@ def _plan_existing(
             "cannot be removed"
         )
     if wanted > present:
-        policy = changed.get("cleanup.policy")
-        growth = _unless_grown(client, topic, wanted, partial(plan_growth, client, topic.name, wanted, policy=policy))
+        growth = None
+        with _unless_grown(client, topic, wanted):
+            growth = plan_growth(client, topic.name, wanted, policy=changed.get("cleanup.policy"))
         if growth is None or not growth.strands_values:
             detail = f"{wanted} partitions (was {present})"
             plan.add(Change("alter", "topic", topic.name, detail), partial(_add_partitions, client, topic, growth))
@@ -158,18 +159,19 @@ def _plan_existing(
 
 
 def _add_partitions(client: Client, topic: Topic, growth: Growth | None) -> bool:
-    def add(growth: Growth) -> Growth:
-        growth.apply(client)
-        return growth
+    if growth is not None:
+        with _unless_grown(client, topic, growth.count):
+            growth.apply(client)
+            return True
+    return False
 
-    return growth is not None and _unless_grown(client, topic, growth.count, partial(add, growth)) is not None
 
-
-def _unless_grown(client: Client, topic: Topic, count: int, request: Callable[[], Growth]) -> Growth | None:
-    """None if the request is refused because another run has added the partitions."""
+@contextmanager
+def _unless_grown(client: Client, topic: Topic, count: int) -> Iterator[None]:
+    """Suppress the refusal of a request if another run has added the partitions."""
     with _refused(topic, TOPIC_DEFINITIONS):
         try:
-            return request()
+            yield
         except KafkaError as error:
             if error.code is not ErrorCode.INVALID_PARTITIONS:
                 raise
@@ -177,7 +179,6 @@ def _unless_grown(client: Client, topic: Topic, count: int, request: Callable[[]
                 wait_for_topics(client, {topic.name: count})
             except KafkaError:
                 raise error from None
-            return None
 
 
 def wait_for_topics(client: Client, topics: Mapping[str, int]) -> None:
@@ -229,7 +230,7 @@ def _plan_settings(plan: Plan, client: Client, owner: Topic | Group, described: 
     own = {name: each for name, each in described.items() if each.config_source == source}
     different = {
         name: value
-        for name, value in _values(owner.settings).items()
+        for name, value in texts_of(owner.settings).items()
         if (name not in own or not _is_equal(own[name], value))
         and (name in described or name not in REMOVED_TOPIC_SETTINGS)
     }
@@ -287,10 +288,6 @@ def _is_equal(present: DescribeConfigsResourceResult, text: str) -> bool:
 
 def _items(text: str) -> list[str]:
     return list(dict.fromkeys(item.strip() for item in text.split(",") if item.strip()))
-
-
-def _values(settings: Mapping[str, Setting]) -> dict[str, str]:
-    return {name: setting.value for name, setting in settings.items()}
 
 
 @contextmanager

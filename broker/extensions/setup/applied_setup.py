@@ -25,16 +25,10 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.users import ITERATIONS_DEFAULT
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.node_settings import SETUP_FILE
-from millstream.broker.metadata import (
-    SCHEMAS,
-    MetadataImage,
-    PublishedSettings,
-    is_internal,
-    settings_by_node,
-    stores_applied_setups,
-)
+from millstream.broker.metadata import MetadataImage, PublishedSettings, settings_by_node, stores_applied_setups
 from millstream.broker.metadata.applied_setups import key_digest
 from millstream.broker.metadata.rebuilt import is_rebuilt
+from millstream.broker.operations.state_topics import STATE_OF
 from millstream.broker.setup.description import Setting, Setup, Subject, Topic
 from millstream.broker.setup.entries import Key, acl_key, digests_of, entries_of, quota_key, report_entries
 from millstream.protocol import KafkaError
@@ -188,7 +182,7 @@ class AppliedSetup:
 
 def _may_have_had_file(config: BrokerConfig, former: MetadataImage, image: MetadataImage) -> bool:
     """Whether a node has applied this file before. Nodes create the file's users and ACLs before any topic."""
-    if all(is_internal(name) or name == SCHEMAS for name in image.topics_by_name):
+    if all(name in STATE_OF for name in image.topics_by_name):
         return False
     path = PublishedSettings.of(config).values.get(SETUP_FILE)
     return not former.cluster_id or path in _setup_files(former).values()

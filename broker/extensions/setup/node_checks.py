@@ -10,9 +10,7 @@ import logging
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
-from typing import Any
 
-from millstream.broker.client.registry import RegistryClient
 from millstream.broker.config import BrokerConfig, ConfigError, effective_topic_configs, validate_topic_configs
 from millstream.broker.config.group_configs import check_group_changes, group_definition
 from millstream.broker.controller.client_quotas import check_quota, read_entity
@@ -20,11 +18,11 @@ from millstream.broker.metadata import MetadataImage, topic_name_problem
 from millstream.broker.operations.mirror_settings import parse_settings, require_named_token
 from millstream.broker.schemas.parsing import supported_types
 from millstream.broker.setup import Setup, SetupError, read_setup, topics_from_variable
-from millstream.broker.setup.description import Group, Place, Quota, Setting, Subject, Topic
+from millstream.broker.setup.description import Group, Place, Quota, Setting, Subject, Topic, texts_of
 from millstream.broker.setup.plan import Plan
 from millstream.broker.setup.reader import PARTITIONS_MAX
 from millstream.broker.setup.record_files import check_lines, read_records
-from millstream.broker.setup.subjects import Subjects
+from millstream.broker.setup.subjects import EmptyRegistry, Subjects
 from millstream.broker.setup.topics import check_collisions
 from millstream.broker.text.printing import count_text
 from millstream.protocol import KafkaError
@@ -112,7 +110,7 @@ def _check_group(group: Group, in_force: BrokerConfig | None) -> None:
             group_definition(name).parse(setting.value)
     if in_force is not None:
         with _at(group.place, group.settings):
-            check_group_changes(in_force, {}, {name: setting.value for name, setting in group.settings.items()})
+            check_group_changes(in_force, {}, dict(texts_of(group.settings)))
 
 
 def _check_quota(quota: Quota) -> None:
@@ -128,7 +126,7 @@ def _check_topic(topic: Topic, config: BrokerConfig) -> None:
     if problem := topic_name_problem(topic.name):
         raise SetupError(topic.place, problem)
     with _at(topic.place, topic.settings):
-        validate_topic_configs({name: setting.value for name, setting in topic.settings.items()}, config=config)
+        validate_topic_configs(texts_of(topic.settings), config=config)
 
 
 def _check_replicas(topic: Topic, config: BrokerConfig, brokers_max: int | None) -> None:
@@ -145,7 +143,7 @@ def _checked_subjects(schemas: Mapping[str, Subject]) -> Subjects | None:
     """Check the schemas of a set-up. None if they refer to subjects that only the registry has."""
     if any(referred not in schemas for each in schemas.values() for referred in each.references.values()):
         return None
-    subjects = Subjects(schemas, _EmptyRegistry())
+    subjects = Subjects(schemas, EmptyRegistry())
     subjects.plan(Plan())
     return subjects
 
@@ -155,7 +153,7 @@ def _check_records(topic: Topic, in_force: BrokerConfig | None, subjects: Subjec
     if topic.records is None or subjects is None:
         return ()
     encoders = subjects.encoders(topic.name, topic.records)
-    settings = {name: setting.value for name, setting in topic.settings.items()}
+    settings = texts_of(topic.settings)
     if in_force is None:
         return check_lines(topic.records, encoders, topic.partitions.number if topic.partitions else PARTITIONS_MAX)
     partitions = topic.partitions.number if topic.partitions else in_force.num_partitions
@@ -163,16 +161,6 @@ def _check_records(topic: Topic, in_force: BrokerConfig | None, subjects: Subjec
     summary = read_records(topic.records, encoders, partitions, effective)
     summary.check()
     return summary.warnings
-
-
-class _EmptyRegistry(RegistryClient):
-    """The registry of a new cluster."""
-
-    def __init__(self) -> None:
-        super().__init__("localhost", timeout_s=0, tls=None)
-
-    def ask(self, method: str, path: str, body: Any = None) -> None:
-        return None
 
 
 @contextmanager

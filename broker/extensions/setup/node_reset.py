@@ -45,6 +45,7 @@ from millstream.broker.extensions.setup.own_client import OwnConnections, OwnReg
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import SCHEMAS, MetadataImage, is_internal
 from millstream.broker.network import Dispatcher
+from millstream.broker.operations.state_topics import STATE_OF
 from millstream.broker.operations.transactions import abort_all_of_node
 from millstream.broker.setup import Setup, SetupError, read_setup
 from millstream.broker.setup.applying import make_changes, write_records_again
@@ -295,15 +296,11 @@ def _has_coordinators(image: MetadataImage) -> bool:
     return all(each.leader >= 0 for topic in internal for each in topic.partitions)
 
 
-def _has_coordinator(topic: str) -> bool:
-    return is_internal(topic) or topic == SCHEMAS
-
-
 def _topics_of_users(image: MetadataImage) -> list[str]:
-    return [name for name in image.topics_by_name if not _has_coordinator(name)]
+    return [name for name in image.topics_by_name if name not in STATE_OF]
 
 
 def _coordinator_epochs(image: MetadataImage) -> dict[str, list[int]]:
     """The leader epochs of the coordinators. One that moves during a reset may be missed by both of its nodes."""
-    topics = [topic for topic in image.topics_by_name.values() if _has_coordinator(topic.name)]
+    topics = [topic for topic in image.topics_by_name.values() if topic.name in STATE_OF]
     return {topic.name: [each.leader_epoch for each in topic.partitions] for topic in topics}

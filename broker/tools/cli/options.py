@@ -128,10 +128,11 @@ def with_client(command: Callable[..., None]) -> Callable[..., None]:
 def with_options(options: Callable[..., Any]) -> Callable[[Callable[..., None]], Callable[..., None]]:
     """Replace a parameter of a command with several options, which other commands have as well.
 
-    `options` declares them as its parameters, and returns the value of the replaced parameter."""
+    `options` declares them as its parameters, and returns the value of the replaced parameter. It can also be that
+    value's data class."""
     declared = inspect.signature(options).parameters
     option_hints = get_type_hints(options, include_extras=True)
-    kind = option_hints.pop("return")
+    kind = option_hints.pop("return", options)
 
     def decorate(command: Callable[..., None]) -> Callable[..., None]:
         hints = get_type_hints(command, include_extras=True)

@@ -11,8 +11,14 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.configs import SOURCES, TYPES, Alterations, describe_configs, is_set
-from millstream.broker.client.errors import check
+from millstream.broker.client.configs import (
+    SOURCES,
+    TYPES,
+    Alterations,
+    describe_configs,
+    is_set,
+    list_config_resources,
+)
 from millstream.broker.text.hosts import host_and_port, parse_host
 from millstream.broker.tools.cli.kafka_tools import configs_output
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool
@@ -21,10 +27,6 @@ from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaComman
 from millstream.broker.tools.cli.output import counted, say, show_result, show_rows, warn
 from millstream.broker.tools.cli.plans import ask_at_terminal
 from millstream.protocol.config_numbers import ResourceType
-from millstream.protocol.messages.configs import (
-    ListConfigResourcesRequest,
-    ListConfigResourcesResponse,
-)
 
 app = typer.Typer(
     cls=KafkaGroup,
@@ -48,7 +50,7 @@ _TYPES = {
     Kind.GROUP: ResourceType.GROUP,
     Kind.CLIENT_METRICS: ResourceType.CLIENT_METRICS,
 }
-_KINDS = {resource_type: kind for kind, resource_type in _TYPES.items()}
+_KINDS: dict[int, str] = {resource_type: kind.value for kind, resource_type in _TYPES.items()}
 
 KindArgument = Annotated[Kind, typer.Argument(help="Type of the resource.")]
 NameArgument = Annotated[
@@ -69,13 +71,8 @@ def list_resources(
     Example:
       millstream configs list --kind topic
     """
-    request = ListConfigResourcesRequest(resource_types=[_TYPES[one] for one in kind or ()])
-    response = client.send_to_any(request, ListConfigResourcesResponse)
-    check(response.error_code, None, about="cannot list the resources")
-    rows = [
-        {"kind": _name_of(resource.resource_type), "name": resource.resource_name}
-        for resource in sorted(response.config_resources, key=lambda one: (one.resource_type, one.resource_name))
-    ]
+    found = list_config_resources(client, [_TYPES[one] for one in kind or ()])
+    rows = [{"kind": _KINDS.get(number, str(number)), "name": name} for number, name in sorted(found)]
     show_rows(rows, columns={"kind": "KIND", "name": "NAME"}, as_json=as_json)
 
 
@@ -196,12 +193,6 @@ def alter(
         "The change is valid; nothing was changed." if validate_only else f"Changed {counted(count, 'setting')}.",
         as_json=as_json,
     )
-
-
-def _name_of(resource_type: int) -> str:
-    if resource_type in _KINDS:
-        return _KINDS[ResourceType(resource_type)].value
-    return str(resource_type)
 
 
 example_app = typer.Typer(no_args_is_help=True, help="Print a complete example configuration.")

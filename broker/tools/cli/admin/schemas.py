@@ -7,14 +7,13 @@ from collections.abc import Sequence
 from contextlib import suppress
 from difflib import ndiff
 from typing import Annotated
-from urllib.parse import quote
 
 import msgspec
 import typer
 
 from millstream.broker.client.client import Client, parse_addresses
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.client.registry import LEVELS, RegistryClient, RegistryRefused
+from millstream.broker.client.registry import LEVELS, RegistryClient, RegistryRefused, quoted
 from millstream.broker.client.schema_checks import Conflict, find_conflict, level_of
 from millstream.broker.client.schema_files import SCHEMA_TYPES, SchemaRequest, schema_request
 from millstream.broker.schemas.subjects import GLOBAL_CONTEXT, split
@@ -339,7 +338,7 @@ def _is_context(registry: RegistryClient, subject: str) -> bool:
 def _quoted(subject: str) -> str:
     if not subject.strip():
         raise InvalidArgument("the name of the subject is empty")
-    return quote(subject, safe="", errors="surrogateescape")
+    return quoted(subject)
 
 
 def _one_of(choices: Sequence[str], word: str, option: str) -> str:

@@ -73,19 +73,13 @@ class Codec(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Schemas:
-    """The address of a registry, and the ids of schemas. Without an id, the latest one of the topic is used."""
+    """The options about schemas. Without a registry, the records have none."""
 
-    registry: str
-    value_id: int | None
-    key_id: int | None
-
-
-def _schema_options(
-    schema_registry: SchemaRegistry = None,
+    schema_registry: SchemaRegistry = None
     schema_id: Annotated[
         int | None,
         typer.Option("--schema-id", min=1, help="Id of the schema of the values. Default: the latest of TOPIC-value."),
-    ] = None,
+    ] = None
     key_schema_id: Annotated[
         int | None,
         typer.Option(
@@ -93,17 +87,14 @@ def _schema_options(
             min=1,
             help="Id of the schema of the keys. Default: the latest of TOPIC-key. Without one, keys are text.",
         ),
-    ] = None,
-) -> Schemas | None:
-    """The options about schemas. None if the records have no schema."""
-    if schema_registry:
-        return Schemas(schema_registry, schema_id, key_schema_id)
-    if schema_id is not None or key_schema_id is not None:
-        raise typer.BadParameter("it is needed for the schema", param_hint="--schema-registry")
-    return None
+    ] = None
+
+    def __post_init__(self) -> None:
+        if not self.schema_registry and (self.schema_id or self.key_schema_id):
+            raise typer.BadParameter("it is needed for the schema", param_hint="--schema-registry")
 
 
-@with_options(_schema_options)
+@with_options(Schemas)
 def produce(
     client: Client,
     topic: Annotated[
@@ -179,7 +170,7 @@ def produce(
     like_kcat: Annotated[bool, typer.Option("-P", hidden=True, help="Read the input as kcat does.")] = False,
     console_properties: ConsoleProperties = None,
     *,
-    schemas: Schemas | None,
+    schemas: Schemas,
     as_json: Json = False,
 ) -> None:
     """Produce one record for each line of standard input or of a file.
@@ -210,14 +201,11 @@ def produce(
         say_no_effect("--key-separator", "a whole file is one value")
         key_separator = None
     is_other_tool = like_kcat or current_tool() is not None
-    avro_json = format is InputFormat.AVRO_JSON
-    if avro_json and schemas is None:
-        raise typer.BadParameter("it is needed for the format avro-json", param_hint="--schema-registry")
-    encoders = NO_SCHEMAS if schemas is None else _encoders(client, topic, schemas, avro_json=avro_json)
+    encoders = _encoders(client, topic, schemas, avro_json=format is InputFormat.AVRO_JSON)
     reporter = Reporter(_warning_once(), escape=None if as_written or is_other_tool else AS_WRITTEN)
     parse = format.parser(reporter, encoders, ValueRules(key_separator, key, tombstones, like_kcat))
     if console_properties:
-        if schemas or key or key_separator or tombstones or format is InputFormat.JSON:
+        if schemas.schema_registry or key or key_separator or tombstones or format is InputFormat.JSON:
             raise typer.BadParameter(
                 "they cannot be combined with options for keys, null values, JSON or schemas",
                 param_hint="parse.headers, null.marker and ignore.error",
@@ -305,19 +293,23 @@ def _check_keys(format: InputFormat, key_separator: str | None, key: str | None,
 
 
 def _encoders(client: Client, topic: str, schemas: Schemas, *, avro_json: bool) -> Encoders:
+    if not schemas.schema_registry:
+        if avro_json:
+            raise typer.BadParameter("it is needed for the format avro-json", param_hint="--schema-registry")
+        return NO_SCHEMAS
     # Imported late: most topics have no schema.
     from millstream.broker.tools.cli.records.registry_client import registry_of
     from millstream.broker.tools.cli.records.schema_values import value_encoder
 
-    registry = registry_of(client, schemas.registry)
-    value = value_encoder(registry, f"{topic}-value", schemas.value_id, avro_json=avro_json)
+    registry = registry_of(client, schemas.schema_registry)
+    value = value_encoder(registry, f"{topic}-value", schemas.schema_id, avro_json=avro_json)
     if value is None:
         raise ClientError(
             f"the schema registry at {registry.address} has no subject {topic}-value: register a schema for it, "
             "choose one with --schema-id, or write plain text with --schema-registry ''. To copy a topic, use this "
             "option for both commands"
         )
-    return Encoders(value_encoder(registry, f"{topic}-key", schemas.key_id, avro_json=avro_json), value)
+    return Encoders(value_encoder(registry, f"{topic}-key", schemas.key_schema_id, avro_json=avro_json), value)
 
 
 def _require_topic(client: Client, topic: str) -> None:

@@ -17,10 +17,18 @@ from millstream.protocol.messages.metadata import MetadataResponsePartition
 class PartitionFilter:
     """As with kafka-topics, a partition is shown if it meets one of the chosen conditions."""
 
-    under_replicated: bool = False
-    unavailable: bool = False
-    under_min_isr: bool = False
-    at_min_isr: bool = False
+    under_replicated: Annotated[
+        bool, typer.Option("--under-replicated-partitions", help="Only partitions with a replica outside the ISR.")
+    ] = False
+    unavailable: Annotated[bool, typer.Option("--unavailable-partitions", help="Only partitions without a leader.")] = (
+        False
+    )
+    under_min_isr: Annotated[
+        bool, typer.Option("--under-min-isr-partitions", help="Only partitions with an ISR below min.insync.replicas.")
+    ] = False
+    at_min_isr: Annotated[
+        bool, typer.Option("--at-min-isr-partitions", help="Only partitions with an ISR of min.insync.replicas.")
+    ] = False
 
     @property
     def is_chosen(self) -> bool:
@@ -49,20 +57,3 @@ class PartitionFilter:
             or (self.under_min_isr and (in_sync < min_isr or not has_leader))
             or (self.at_min_isr and in_sync == min_isr)
         )
-
-
-def filter_options(
-    under_replicated: Annotated[
-        bool, typer.Option("--under-replicated-partitions", help="Only partitions with a replica outside the ISR.")
-    ] = False,
-    unavailable: Annotated[
-        bool, typer.Option("--unavailable-partitions", help="Only partitions without a leader.")
-    ] = False,
-    under_min_isr: Annotated[
-        bool, typer.Option("--under-min-isr-partitions", help="Only partitions with an ISR below min.insync.replicas.")
-    ] = False,
-    at_min_isr: Annotated[
-        bool, typer.Option("--at-min-isr-partitions", help="Only partitions with an ISR of min.insync.replicas.")
-    ] = False,
-) -> PartitionFilter:
-    return PartitionFilter(under_replicated, unavailable, under_min_isr, at_min_isr)

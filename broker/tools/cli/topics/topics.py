@@ -43,7 +43,7 @@ from millstream.broker.tools.cli.output import (
     warn,
 )
 from millstream.broker.tools.cli.plans import ask_always, ask_at_terminal
-from millstream.broker.tools.cli.topics.filters import PartitionFilter, filter_options
+from millstream.broker.tools.cli.topics.filters import PartitionFilter
 from millstream.broker.tools.cli.topics.patterns import (
     Matching,
     chosen_topics,
@@ -195,7 +195,7 @@ def _parse_assignment(text: str) -> list[list[int]]:
 
 
 @app.command("describe", cls=KafkaCommand)
-@with_options(filter_options)
+@with_options(PartitionFilter)
 def describe_topics(
     client: Client,
     topics: Annotated[
@@ -455,13 +455,9 @@ _NAMED_TIMES = {
     "max-timestamp": MAX_TIMESTAMP,
     "earliest-local": EARLIEST_LOCAL,
     "latest-tiered": LATEST_TIERED,
-    # The numbers of the protocol, which kafka-get-offsets also accepts.
-    "-2": EARLIEST,
-    "-1": LATEST,
-    "-3": MAX_TIMESTAMP,
-    "-4": EARLIEST_LOCAL,
-    "-5": LATEST_TIERED,
 }
+# kafka-get-offsets also accepts the numbers of the protocol.
+_NAMED_TIMES |= {str(number): number for number in _NAMED_TIMES.values()}
 
 
 def offsets(
