@@ -20,7 +20,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Container
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cache, cached_property
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -38,6 +38,10 @@ EXPORT_KEYS_MAX = 400
 # Chosen partitions must look like those of another count only once in so many times.
 OTHER_COUNT_ODDS_MIN = 1_000_000
 MOVED = "the records are from a topic with another number of partitions, so the keys have chosen the partitions"
+MAY_MISS = (
+    "the keys of the topic cannot be read, so tombstones go where Java's client places their keys. They delete nothing "
+    "that librdkafka has placed elsewhere: choose a partitioner, or ask for the permission READ"
+)
 
 
 class Origin(NamedTuple):
@@ -49,7 +53,8 @@ class Origin(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Wish:
-    """`keeps_partitions` turns the rule for exports off. `note` gets a sentence if that rule changes records.
+    """`keeps_partitions` turns the rule for exports off. `note` gets a sentence if that rule changes records, or if
+    a tombstone may miss its key.
 
     `unreadable` are topics whose keys the user is known to have no permission for. `is_compacted` describes a topic
     that no client can ask about."""
@@ -74,6 +79,7 @@ class Placement:
         self._examined_count = 0
         self._moves_with: Partitioner | None = None
         self._merge = MergedKeys(wish.note)
+        self._note_once = cache(wish.note)
 
     def place(self, records: NewRecords) -> NewRecords:
         """Set `origin` before, if the records are exported. Raises UnknownPartition."""
@@ -86,9 +92,17 @@ class Placement:
                 records = records._replace(partitions=[each and each % self._count for each in records.partitions])
         if partitioner is not None:
             return partitioner.place(records.placed_by_key(), self._count)
-        if self._keys is None or None not in records.partitions or not any(records.keys):
+        if self._client is None or None not in records.partitions or not any(records.keys):
             return records
-        return self._keys.place(records)
+        if self._count > 1 and (self._keys is None or self._keys.is_unknown) and self._deletes_keys(records):
+            self._note_once(MAY_MISS)
+        return records if self._keys is None else self._keys.place(records)
+
+    def _deletes_keys(self, records: NewRecords) -> bool:
+        """Whether a tombstone needs a partition, in a topic that may be compacted."""
+        if None not in records.values or self._is_compacted is False:
+            return False
+        return any(each.key and each.value is None and each.partition is None for each in records.rows())
 
     def _judge_export(self, records: NewRecords) -> Partitioner | None:
         """The partitioner that places all keys from this block on. None if the block keeps its partitions."""

@@ -132,7 +132,7 @@ class TopicKeys:
 
     def __init__(self, client: Client, topic: str, partition_count: int) -> None:
         self._client, self._topic, self._count = client, topic, partition_count
-        self._is_sampled_whole = False
+        self._is_sampled_whole = self._is_sampled = False
 
     @cached_property
     def newest(self) -> Sample:
@@ -141,6 +141,11 @@ class TopicKeys:
     @cached_property
     def proof(self) -> Proof | None:
         return proof_of(self.newest, self._count)
+
+    @property
+    def is_unknown(self) -> bool:
+        """Whether the partitioner is unknown because the keys cannot be read."""
+        return self.proof is None and not self._is_sampled
 
     def agrees_with(self, sample: Sample) -> bool:
         """Whether the topic has some of these keys, and each of them in the same partition."""
@@ -219,5 +224,6 @@ class TopicKeys:
             is_whole = len(led) == self._count and progress.remaining() == sum(ends.values()) - sum(firsts.values())
             for (_, index), records in consume(client, progress):
                 keys |= {(key, index) for key in records.keys if key}
+            self._is_sampled |= not progress.has_timed_out
             self._is_sampled_whole = is_whole and not progress.has_timed_out
         return keys

@@ -129,7 +129,7 @@ async def _change_topic(
             result = await pages.line_sender.send(visitor, topic, form, encoders, warn)
             return Done(address("topics", name) + "#messages", result)
         case "copies":
-            to, partition, offset = await copy_message(visitor, topic, form)
+            to, partition, offset = await copy_message(visitor, topic, form, warn)
             return address("topics", to, partition=partition, offset=offset, count=1) + "#messages"
         case "duplicate":
             return address("topics", await pages.duplicates.begin(visitor, topic, form))

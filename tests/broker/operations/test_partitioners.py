@@ -9,7 +9,7 @@ from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.topics import add_partitions, create_topic
 from millstream.broker.operations import merged_keys
-from millstream.broker.operations.imports import Import, Origin, Placement, Wish
+from millstream.broker.operations.imports import MAY_MISS, Import, Origin, Placement, Wish
 from millstream.broker.operations.partitioners import SAMPLE_OFFSETS, Partitioner, UnknownPartition, proof_of
 
 JAVA, LIBRDKAFKA = Partitioner
@@ -131,6 +131,20 @@ def test_tombstone_also_reaches_the_former_partition_of_a_compacted_key(node, to
 
     former = homes(JAVA, [moves[True]], 2) if policy == "compact" else []
     assert found == [*homes(JAVA, [moves[False], moves[True]], 5), *former]
+
+
+@pytest.mark.parametrize(
+    ("policy", "count", "is_warned"), [("compact", 3, True), ("compact", 1, False), ("delete", 3, False)]
+)
+def test_tombstone_of_a_user_who_may_not_read_gets_one_note_if_it_can_miss(node, topic, policy, count, is_warned):
+    create_topic(node.client, topic, partitions=count, configs={"cleanup.policy": policy})
+    notes = []
+    placement = Placement(count, Wish(note=notes.append, unreadable=[topic]), node.client, topic)
+
+    for _ in range(2):
+        placement.place(block(KEYS, None))
+
+    assert notes == [MAY_MISS] * is_warned
 
 
 def imported(records, count, source_count=None, block_size=1000):

@@ -131,12 +131,14 @@ class LineSender:
         return f"Sent {count_text(count, 'message')} to {topic.name}."
 
 
-async def send_one(visitor: Visitor, topic: TopicImage, record: NewRecord, form: Mapping[str, str]) -> tuple[int, int]:
+async def send_one(
+    visitor: Visitor, topic: TopicImage, record: NewRecord, form: Mapping[str, str], warn: Warn
+) -> tuple[int, int]:
     """Returns the partition and the offset of the new message. Raises HttpError."""
     if (record.partition or 0) >= len(topic.partitions):
         raise HttpError(HTTPStatus.BAD_REQUEST, f"topic {topic.name} has no partition {record.partition}")
     chosen = chosen_partitioner(form) if record.partition is None else None
-    wish = Wish(chosen, unreadable=_unreadable(visitor, topic.name))
+    wish = Wish(chosen, note=warn, unreadable=_unreadable(visitor, topic.name))
 
     def write(client: Client) -> tuple[int, int]:
         # A copied record may only have fitted because its original producer compressed it.

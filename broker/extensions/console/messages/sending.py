@@ -276,10 +276,10 @@ async def send_message(visitor: Visitor, topic: TopicImage, form: Form, warn: Wa
         if value_header is not None:
             headers = with_schema_header(headers, "value", value_header)
     record = NewRecord(1, key, value, headers, whole_number(form, "partition"), visitor.view.now_ms())
-    return await send_one(visitor, topic, record, form)
+    return await send_one(visitor, topic, record, form, warn)
 
 
-async def copy_message(visitor: Visitor, topic: TopicImage, form: Form) -> tuple[str, int, int]:
+async def copy_message(visitor: Visitor, topic: TopicImage, form: Form, warn: Warn) -> tuple[str, int, int]:
     """Send a message again, to the topic `to`. Returns the topic, partition and offset of the copy."""
     name = form.get("to") or topic.name
     to = visitor.view.topic(name, WRITE_TOPIC)
@@ -288,7 +288,7 @@ async def copy_message(visitor: Visitor, topic: TopicImage, form: Form) -> tuple
     partition, offset = whole_number(form, "partition") or 0, whole_number(form, "offset") or 0
     record = await _existing(visitor, topic, partition, offset)
     copy = NewRecord(1, record.key, record.value, record.headers, None, visitor.view.now_ms())
-    return name, *await send_one(visitor, to, copy, form)
+    return name, *await send_one(visitor, to, copy, form, warn)
 
 
 async def _existing(visitor: Visitor, topic: TopicImage, partition: int, offset: int) -> Record:

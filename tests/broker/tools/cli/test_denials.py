@@ -8,6 +8,7 @@ import re
 import pytest
 from support.processes.broker_process import BrokerProcess
 
+from millstream.broker.operations.imports import MAY_MISS
 from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
@@ -77,6 +78,24 @@ def test_records_are_deleted_when_the_user_may_not_read_the_settings(call, tmp_p
     call("alice", ["configs", "describe", "topic", "logs"], code=1)
 
     assert "Deleted the messages of 1 offset in 1 partition" in call("alice", ["topics", "empty", "logs", "--yes"])
+
+    call("admin", ["acls", "delete", "--principal", "User:alice"])
+
+
+def test_tombstone_gets_a_warning_only_while_the_partitioner_is_unknown(call, tmp_path):
+    (tmp_path / "values").write_text("a:one\nb:two\n")
+    (tmp_path / "tombstones").write_text("a:\nb:\n")
+    produce = ["produce", "people", "-K", ":", "--tombstones", "--file"]
+    values, tombstones = [*produce, str(tmp_path / "values")], [*produce, str(tmp_path / "tombstones")]
+    call("admin", ["topics", "create", "people", "--partitions", "3", "--config", "cleanup.policy=compact"])
+    call("admin", [*values, "--partitioner", "librdkafka"])
+    allow = ["acls", "create", "--allow", "User:alice", "--topic", "people", "--operation"]
+    call("admin", [*allow, "write"])
+
+    assert call("alice", tombstones).count(MAY_MISS) == 1
+    assert MAY_MISS not in call("alice", [*tombstones, "--partitioner", "librdkafka"])
+    assert MAY_MISS not in call("alice", values)
+    assert MAY_MISS not in call("admin", tombstones)
 
     call("admin", ["acls", "delete", "--principal", "User:alice"])
 
