@@ -25,7 +25,7 @@ T = TypeVar("T")
 
 def releases_of(bootstrap: Bootstrap, addresses: Sequence[Address]) -> list[str | ClientError | None]:
     """The release of each broker, or why no connection to it works. None if it does not tell its release."""
-    return _ask_each(bootstrap, addresses, _release_of)
+    return _ask_each(bootstrap, addresses, release_of)
 
 
 def release_of(connection: Connection) -> str | None:
@@ -45,9 +45,10 @@ def known_releases(bootstrap: Bootstrap, brokers: Sequence[MetadataResponseBroke
     return {broker.node_id: release for broker, release in found if isinstance(release, str)}
 
 
-def features_of_reachable(bootstrap: Bootstrap, addresses: Sequence[Address]) -> list[ApiVersionsResponse | None]:
-    """The features of each broker, or None if it does not answer."""
-    return _ask_each(bootstrap, addresses, _features_if_reachable)
+def known_features(bootstrap: Bootstrap, brokers: Sequence[MetadataResponseBroker]) -> dict[int, ApiVersionsResponse]:
+    """The features of those brokers that answer, by node id."""
+    found = zip(brokers, _ask_each(bootstrap, [(each.host, each.port) for each in brokers], features_of), strict=True)
+    return {broker.node_id: features for broker, features in found if isinstance(features, ApiVersionsResponse)}
 
 
 def features_of(connection: Connection) -> ApiVersionsResponse:
@@ -56,26 +57,20 @@ def features_of(connection: Connection) -> ApiVersionsResponse:
     return connection.send(request, ApiVersionsResponse)
 
 
-def _ask_each(bootstrap: Bootstrap, addresses: Sequence[Address], ask: Callable[[Bootstrap], T]) -> list[T]:
-    timeout_s = min(bootstrap.timeout_s, TIMEOUT_S)
-    brokers = [replace(bootstrap, addresses=[address], timeout_s=timeout_s) for address in addresses]
-    with ThreadPoolExecutor(THREADS_MAX) as pool:
-        return list(pool.map(ask, brokers))
+def _ask_each(
+    bootstrap: Bootstrap, addresses: Sequence[Address], question: Callable[[Connection], T]
+) -> list[T | ClientError | None]:
+    """The answer of each broker, or why no connection to it works. None if it refuses, or is not understood."""
 
-
-def _features_if_reachable(broker: Bootstrap) -> ApiVersionsResponse | None:
-    try:
+    def ask(address: Address) -> T | ClientError | None:
+        broker = replace(bootstrap, addresses=[address], timeout_s=min(bootstrap.timeout_s, TIMEOUT_S))
         with closing(Client(broker)) as client:
-            return features_of(client.any())
-    except (ClientError, KafkaError, ProtocolError):
-        return None
+            try:
+                return question(client.any())
+            except ClientError as error:
+                return error
+            except (KafkaError, ProtocolError):
+                return None
 
-
-def _release_of(broker: Bootstrap) -> str | ClientError | None:
-    with closing(Client(broker)) as client:
-        try:
-            return release_of(client.any())
-        except ClientError as error:
-            return error
-        except (KafkaError, ProtocolError):
-            return None
+    with ThreadPoolExecutor(THREADS_MAX) as pool:
+        return list(pool.map(ask, addresses))

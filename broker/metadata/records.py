@@ -18,6 +18,7 @@ import msgspec
 
 from millstream.broker.metadata.mirrors import MirrorPartition, SentOffsets
 from millstream.broker.metadata.remote_logs import RemoteSegment, RemoteState
+from millstream.broker.platform.data_directory import UnusableDirectory
 from millstream.broker.security import Acl, QuotaEntity
 from millstream.protocol.config_numbers import ResourceType
 
@@ -32,7 +33,7 @@ RESOURCE_BROKER = ResourceType.BROKER.value
 RESOURCE_GROUP = ResourceType.GROUP.value
 
 
-class UnknownMetadata(Exception):
+class UnknownMetadata(UnusableDirectory):
     """The metadata log has records that this version of the program does not know. A newer version can read them."""
 
 

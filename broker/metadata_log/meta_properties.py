@@ -16,6 +16,7 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from millstream.broker.platform.data_directory import UnusableDirectory
 from millstream.wal import Filesystem, make_directory_durably, read_atomic, write_atomically
 
 FILE_NAME = "meta.properties"
@@ -23,7 +24,7 @@ _VERSION = "1"
 _UNGUESSABLE = random.SystemRandom()
 
 
-class WrongDirectory(Exception):
+class WrongDirectory(UnusableDirectory):
     """The data directory belongs to another node or cluster. The message says which, and what to do."""
 
 

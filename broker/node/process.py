@@ -17,13 +17,10 @@ from typing import Any, NoReturn
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.event_loop.task_failures import note_unhandled
 from millstream.broker.event_loop.tasks import TaskKind, start_task
-from millstream.broker.metadata import UnknownMetadata
-from millstream.broker.metadata_log import WrongDirectory
 from millstream.broker.node.node import Node
 from millstream.broker.node.optional_parts import memory_shares_of_extensions
 from millstream.broker.node.signal_dumps import SignalDumps
 from millstream.broker.platform.cores import run_on_any_core
-from millstream.broker.platform.data_directory import DirectoryInUse
 from millstream.broker.platform.descriptors import ignore_failed_accepts
 from millstream.broker.platform.heap import FREED_BYTES_KEPT, keep_freed_memory
 from millstream.broker.platform.memory import MemoryShares
@@ -36,8 +33,6 @@ from millstream.diagnostics_signal import block_diagnostics, ignore_diagnostics
 logger = logging.getLogger(__name__)
 
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
-# The exceptions with which a node refuses to use its data directory. Their messages are for the user.
-REFUSALS = (DirectoryInUse, UnknownMetadata, WrongDirectory)
 
 # A callback for `serve --processes`, called when the controller has registered this node. Its future completes when the
 # other processes have joined, too. The node serves clients from then on, or after `JOINED_WAIT_S_MAX`.

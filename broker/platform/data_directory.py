@@ -25,10 +25,14 @@ BACKUP_LOCK_FILE = ".backup.lock"
 CLAIM_FILE = ".claim"
 # Written to measure the disk, and never read.
 PROBE_FILE = ".disk-probe"
-BACKUP_RETRY_S = 0.05
+LOCK_RETRY_S = 0.05
 
 
-class DirectoryInUse(Exception):
+class UnusableDirectory(Exception):
+    """A node or a command refuses a data directory. The message is for the user."""
+
+
+class DirectoryInUse(UnusableDirectory):
     """The data directory is used by another process or is not writable. The message says which, and what to do."""
 
 
@@ -130,19 +134,24 @@ def no_changed_files(directory: str, *, wait_s: float) -> Iterator[None]:
 
     Raises TimeoutError if the node does not pause within `wait_s`."""
     fd = _open(directory, BACKUP_LOCK_FILE)
-    deadline = time.monotonic() + wait_s
     try:
-        while True:
-            try:
-                fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                break
-            except BlockingIOError:
-                if time.monotonic() > deadline:
-                    raise TimeoutError from None
-                time.sleep(BACKUP_RETRY_S)
+        if not wait_for_lock(fd, time.monotonic() + wait_s):
+            raise TimeoutError
         yield
     finally:
         os.close(fd)
+
+
+def wait_for_lock(fd: int, deadline_s: float) -> bool:
+    """Lock a file exclusively. Returns False if another process still has it at this time of `time.monotonic`."""
+    while True:
+        try:
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return True
+        except BlockingIOError:
+            if time.monotonic() > deadline_s:
+                return False
+        time.sleep(LOCK_RETRY_S)
 
 
 def require_writable(directory: str) -> None:

@@ -46,10 +46,10 @@ class Completeness:
     `moving` has the partitions that were being reassigned, and have a replica on a node outside the backup."""
 
     lost: list[str] = field(default_factory=list)
-    new: list[str] = field(default_factory=list)
     behind: list[str] = field(default_factory=list)
-    elsewhere: list[str] = field(default_factory=list)
     moving: list[str] = field(default_factory=list)
+    new: list[str] = field(default_factory=list)
+    elsewhere: list[str] = field(default_factory=list)
 
     @property
     def lacking(self) -> list[str]:

@@ -51,9 +51,11 @@ def exit_code_of(command: Callable[[], None]) -> int:
     except KeyboardInterrupt:
         return INTERRUPTED
     except Exception as error:
-        from millstream.wal import StorageError  # imported late: most commands need no WAL
+        # Imported late: most commands need no data directory.
+        from millstream.broker.platform.data_directory import UnusableDirectory
+        from millstream.wal import StorageError
 
-        if not isinstance(error, StorageError):
+        if not isinstance(error, StorageError | UnusableDirectory):
             raise
         return _print_error(str(error), FAILURE)
     return SUCCESS

@@ -67,43 +67,6 @@ GRANT = "millstream acls create"
 PARTITION_MAX = 2**31 - 1
 
 
-def _cluster_options(
-    *,
-    bootstrap_server: Annotated[
-        str,
-        typer.Option(
-            "--bootstrap-server",
-            "-b",
-            envvar=BOOTSTRAP_VARIABLES,
-            metavar="HOST:PORT,...",
-            help="Address of at least one broker of the cluster.",
-        ),
-    ] = DEFAULT_BOOTSTRAP,
-    timeout: Annotated[
-        float,
-        typer.Option(
-            "--timeout", min=0.1, max=TIMEOUT_S_MAX, metavar="SECONDS", help="How long to wait for each response."
-        ),
-    ] = DEFAULT_TIMEOUT_S,
-    command_config: Annotated[
-        str | None,
-        typer.Option(
-            "--command-config",
-            envvar=COMMAND_CONFIG_VARIABLE,
-            metavar="FILE",
-            help="Client settings for TLS and SASL, with the keys of Java's clients or of librdkafka.",
-        ),
-    ] = None,
-    kcat_settings: Annotated[
-        list[str] | None, typer.Option("-X", hidden=True, help="The same as NAME=VALUE, as in kcat.")
-    ] = None,
-    client_setting: Annotated[
-        list[str] | None, typer.Option("--client-setting", hidden=True, help="The same as NAME=VALUE, as in Kafka.")
-    ] = None,
-) -> None:
-    """Declares the options that `with_client` adds to a command. Their values are passed to `connected`."""
-
-
 def with_client(command: Callable[..., None]) -> Callable[..., None]:
     """Replace a parameter of the type Client with the options that name the cluster.
 
@@ -115,13 +78,14 @@ def with_client(command: Callable[..., None]) -> Callable[..., None]:
 
     @wraps(command)
     def run(**given: Any) -> None:
-        options = {option: given.pop(option) for option in cluster.parameters if option in given}
+        options = {option: given.pop(option) for option in cluster if option in given}
         with connected(**options) as client:
             command(**{name: client}, **given)
 
-    cluster = inspect.signature(_cluster_options)
+    cluster = inspect.signature(connected, eval_str=True).parameters
     own = [parameter for parameter in inspect.signature(command).parameters.values() if parameter.name != name]
-    _declare(run, [*own, *cluster.parameters.values()], hints | get_type_hints(_cluster_options, include_extras=True))
+    added = [parameter.replace(kind=parameter.KEYWORD_ONLY) for parameter in cluster.values()]
+    _declare(run, [*own, *added], hints | {parameter.name: parameter.annotation for parameter in added})
     return run
 
 
@@ -166,13 +130,41 @@ def _declare(command: Callable[..., None], parameters: Sequence[inspect.Paramete
 
 @contextmanager
 def connected(
-    bootstrap_server: str,
-    timeout: float = DEFAULT_TIMEOUT_S,
-    command_config: str | None = None,
-    kcat_settings: Sequence[str] | None = None,
-    client_setting: Sequence[str] | None = None,
+    bootstrap_server: Annotated[
+        str,
+        typer.Option(
+            "--bootstrap-server",
+            "-b",
+            envvar=BOOTSTRAP_VARIABLES,
+            metavar="HOST:PORT,...",
+            help="Address of at least one broker of the cluster.",
+        ),
+    ] = DEFAULT_BOOTSTRAP,
+    timeout: Annotated[
+        float,
+        typer.Option(
+            "--timeout", min=0.1, max=TIMEOUT_S_MAX, metavar="SECONDS", help="How long to wait for each response."
+        ),
+    ] = DEFAULT_TIMEOUT_S,
+    command_config: Annotated[
+        str | None,
+        typer.Option(
+            "--command-config",
+            envvar=COMMAND_CONFIG_VARIABLE,
+            metavar="FILE",
+            help="Client settings for TLS and SASL, with the keys of Java's clients or of librdkafka.",
+        ),
+    ] = None,
+    kcat_settings: Annotated[
+        list[str] | None, typer.Option("-X", hidden=True, help="The same as NAME=VALUE, as in kcat.")
+    ] = None,
+    client_setting: Annotated[
+        list[str] | None, typer.Option("--client-setting", hidden=True, help="The same as NAME=VALUE, as in Kafka.")
+    ] = None,
 ) -> Iterator[Client]:
-    """A client that is closed at the end of the `with` block. Errors say which option may help."""
+    """A client that is closed at the end of the `with` block. Errors say which option may help.
+
+    Its parameters are the options that `with_client` adds to a command."""
     settings: dict[str, str] = {}
     security = None
     command_config = command_config or None  # an empty option overrides the environment variable

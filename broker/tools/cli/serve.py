@@ -13,12 +13,11 @@ import logging
 import os
 import signal
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import TYPE_CHECKING, NoReturn
+from typing import TYPE_CHECKING
 
-from millstream.broker.client.errors import ClientError
 from millstream.broker.config import BrokerConfig, load_config
 from millstream.broker.config.definition import LONG_MAX
 from millstream.broker.config.node_settings import BETWEEN_PROCESSES, PROCESSES_DIRECTORY, SETUP_FILE
@@ -31,8 +30,6 @@ from millstream.protocol import IS_COMPILED, NO_EXTENSIONS
 
 if TYPE_CHECKING:
     from millstream.broker.node.node import Node
-    from millstream.broker.node.process import OnJoined
-    from millstream.broker.platform.service_manager import Reports
 
 logger = logging.getLogger("millstream")
 
@@ -97,7 +94,7 @@ def parse_simple_arguments(arguments: Sequence[str]) -> ServeOptions | None:
 
 
 def run_broker(options: ServeOptions) -> None:
-    """Run a broker until it stops, then exit the process. Raises ConfigError or ClientError if it cannot start."""
+    """Run a broker until it stops, then exit the process. If it cannot start, the exception says why."""
     pairs = [setting.partition("=") for setting in options.settings]
     settings = [name + separator + plain_duration(name, value) for name, separator, value in pairs]
     if options.data is not None:
@@ -124,40 +121,12 @@ def run_broker(options: ServeOptions) -> None:
         status = run_service(config, log_level=log_level, on_ready=print_ready, on_stopping=_print_stopping)
         if status is not None:
             sys.exit(status)
-    run_and_exit(config, on_ready=lambda node: print_ready(started(config, node)), on_stopping=_print_stopping)
-
-
-def run_and_exit(
-    config: BrokerConfig,
-    *,
-    on_ready: Callable[[Node], None],
-    on_stopping: Callable[[signal.Signals], None],
-    reports: Reports | None = None,
-    other_processes: Mapping[int, int] | None = None,
-    process_count: int = 1,
-    on_joined: OnJoined | None = None,
-    on_checked: Callable[[], None] = lambda: None,
-) -> NoReturn:
-    """Run a node in this process, see `run_node`. Raises ClientError if it cannot start."""
     # Garbage collection during the imports below would find nothing to free. run_node enables it again.
     gc.disable()
     # Imported late, so that a configuration error is reported without waiting for these imports.
-    from millstream.broker.node.process import REFUSALS, end_process, run_node
+    from millstream.broker.node.process import end_process, run_node
 
-    try:
-        status = run_node(
-            config,
-            on_ready=on_ready,
-            on_stopping=on_stopping,
-            reports=reports,
-            other_processes=other_processes,
-            process_count=process_count,
-            on_joined=on_joined,
-            on_checked=on_checked,
-        )
-    except REFUSALS as error:
-        raise ClientError(str(error)) from None
-    end_process(status)
+    end_process(run_node(config, on_ready=lambda node: print_ready(started(config, node)), on_stopping=_print_stopping))
 
 
 def started(config: BrokerConfig, node: Node) -> Started:

@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING, Any
 from millstream.broker.config import BrokerConfig
 from millstream.broker.tools.cli.app import exit_code_of
 from millstream.broker.tools.cli.node_log import log_to_stderr
-from millstream.broker.tools.cli.serve import run_and_exit, started
-from millstream.broker.tools.processes.channel import Channel
+from millstream.broker.tools.cli.serve import started
 from millstream.broker.tools.processes.child import connect_to_parent
 
 if TYPE_CHECKING:
@@ -25,56 +24,28 @@ ALIVE_S = 10.0
 
 def main() -> None:
     gc.disable()  # garbage collection during the imports would find nothing to free
+    sys.exit(exit_code_of(_run))
+
+
+def _run() -> None:
     # Import the broker before waiting for the supervisor's settings, which may arrive only after process 0 has started.
-    import millstream.broker.node.process  # noqa: F401
+    from millstream.broker.node.process import end_process, run_node
 
-    admin_ports: dict[int, int] = {}
-    all_checked: Future[None] = Future()
-    all_joined: Future[None] = Future()
-
-    def update(message: Mapping[str, Any]) -> None:
-        if "all_checked" in message:
-            all_checked.set_result(None)
-            return
-        if "all_joined" in message:
-            all_joined.set_result(None)
-            return
-        current = {int(index): port for index, port in message["admin_ports"].items()}
-        admin_ports.update(current)
-        for former in admin_ports.keys() - current.keys():
-            del admin_ports[former]
-
-    channel, first = connect_to_parent(update)
-    log_to_stderr(first["log_level"], f"node {first['settings']['node.id']}")
-    sys.exit(exit_code_of(lambda: _run(first, channel, admin_ports, all_checked, all_joined)))
-
-
-def _run(
-    first: Mapping[str, Any],
-    channel: Channel,
-    admin_ports: Mapping[int, int],
-    all_checked: Future[None],
-    all_joined: Future[None],
-) -> None:
-    def on_checked() -> None:
-        channel.send(checked=True)
-        all_checked.result()
-
-    def on_joined() -> Future[None]:
-        channel.send(joined=True)
-        return all_joined
-
-    config = BrokerConfig.from_properties(first["settings"])
-    run_and_exit(
+    supervisor = _Supervisor()
+    task = supervisor.task
+    log_to_stderr(task["log_level"], f"node {task['settings']['node.id']}")
+    config = BrokerConfig.from_properties(task["settings"])
+    status = run_node(
         config,
-        on_ready=lambda node: channel.send(ready=asdict(started(config, node))),
+        on_ready=lambda node: supervisor.channel.send(ready=asdict(started(config, node))),
         on_stopping=_ignore_stop_signals,
-        reports=_Reports(channel),
-        other_processes=admin_ports if first["is_first"] else None,
-        process_count=first["process_count"],
-        on_joined=on_joined,
-        on_checked=on_checked,
+        reports=supervisor,
+        other_processes=supervisor.admin_ports if task["is_first"] else None,
+        process_count=task["process_count"],
+        on_joined=lambda: supervisor.reached("joined"),
+        on_checked=lambda: supervisor.reached("checked").result(),
     )
+    end_process(status)
 
 
 def _ignore_stop_signals(first: signal.Signals) -> None:
@@ -86,13 +57,31 @@ def _ignore_stop_signals(first: signal.Signals) -> None:
         signal.signal(number, signal.SIG_IGN)
 
 
-class _Reports:
-    def __init__(self, channel: Channel) -> None:
-        self._channel = channel
+class _Supervisor:
+    """The supervisor, as a node sees it. channel.py explains the messages."""
+
+    def __init__(self) -> None:
+        self.admin_ports: dict[int, int] = {}
+        self._permissions: dict[str, Future[None]] = {"all_checked": Future(), "all_joined": Future()}
+        self.channel, self.task = connect_to_parent(self._receive)
+
+    def _receive(self, message: Mapping[str, Any]) -> None:
+        for name in message.keys() & self._permissions.keys():
+            self._permissions[name].set_result(None)
+        if "admin_ports" in message:
+            current = {int(index): port for index, port in message["admin_ports"].items()}
+            self.admin_ports.update(current)
+            for former in self.admin_ports.keys() - current.keys():
+                del self.admin_ports[former]
+
+    def reached(self, step: str) -> Future[None]:
+        """Report that the node is `checked` or `joined`. The future completes when it may go on."""
+        self.channel.send(**{step: True})
+        return self._permissions[f"all_{step}"]
 
     def notify(self, *states: str, status: str = "") -> None:
-        self._channel.send(status=status)
+        self.channel.send(status=status)
 
     def feed_watchdog(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._channel.send(alive=True)
+        self.channel.send(alive=True)
         loop.call_later(ALIVE_S, self.feed_watchdog, loop)

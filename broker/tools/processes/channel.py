@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import json
 import socket
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -30,9 +30,7 @@ READ_BYTES = 64 * 1024
 
 
 class Channel:
-    """One end of the socket pair between the supervisor and a child process.
-
-    `receive` waits for the next message, and `read` does not."""
+    """One end of the socket pair between the supervisor and a child process."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
@@ -46,29 +44,19 @@ class Channel:
         with suppress(OSError):
             self._connection.sendall(json.dumps(message).encode() + b"\n")
 
-    def receive(self) -> Mapping[str, Any] | None:
-        """Wait for the next message. None if the other side has ended."""
-        while b"\n" not in self._received:
-            if not self._read_more():
-                return None
-        line, _, self._received = self._received.partition(b"\n")
-        message: Mapping[str, Any] = json.loads(line)
-        return message
+    def __iter__(self) -> Iterator[Mapping[str, Any]]:
+        """Wait for each message, until the other side has ended."""
+        while (messages := self.read()) is not None:
+            yield from messages
 
     def read(self) -> list[Mapping[str, Any]] | None:
-        """The messages that have arrived. Call it when the socket is readable. None if the other side has ended."""
-        if not self._read_more():
-            return None
-        *lines, self._received = self._received.split(b"\n")
-        return [json.loads(line) for line in lines]
-
-    def _read_more(self) -> bool:
+        """The messages that have arrived. It waits unless the socket is readable. None if the other side has ended."""
         try:
             data = self._connection.recv(READ_BYTES)
         except OSError:
-            return False
-        self._received += data
-        return bool(data)
+            return None
+        *lines, self._received = (self._received + data).split(b"\n")
+        return [json.loads(line) for line in lines] if data else None
 
     def close(self) -> None:
         self._connection.close()

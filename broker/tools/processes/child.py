@@ -60,17 +60,22 @@ def connect_to_parent(on_message: Callable[[Mapping[str, Any]], None]) -> tuple[
     From now on, this process ends like after `kill -9` when its parent has ended, for whatever reason. Otherwise, it
     would keep the ports and the data directory that the next start needs."""
     channel = Channel(socket.socket(fileno=int(sys.argv[-1])))
-    if sys.platform == "linux":
-        # Let the kernel kill this process when the parent ends. That works even if this process is paused or hangs.
-        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
-    first = channel.receive()
+    signal_when_parent_ends(signal.SIGKILL)
+    messages = iter(channel)
+    first = next(messages, None)
     if first is None:
         os._exit(1)
 
     def follow() -> None:
-        while (message := channel.receive()) is not None:
+        for message in messages:
             on_message(message)
         os.kill(os.getpid(), signal.SIGKILL)
 
     threading.Thread(target=follow, name="supervisor", daemon=True).start()
     return channel, first
+
+
+def signal_when_parent_ends(number: signal.Signals) -> None:
+    """Let the kernel send this signal, which also reaches a process that is paused or hangs. Only Linux can do that."""
+    if sys.platform == "linux":
+        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, number)

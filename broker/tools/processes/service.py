@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import signal
 import time
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
-from millstream.broker.platform.data_directory import LOCK_FILE
+from millstream.broker.platform.data_directory import LOCK_FILE, wait_for_lock
 from millstream.broker.platform.ports import reserve_port
 from millstream.broker.tools.processes import Started
 from millstream.broker.tools.processes.moves import Moves, remove_remains
@@ -21,7 +20,6 @@ from millstream.wal import OsFilesystem
 
 # How long a start waits for the processes of a killed supervisor to end and unlock their data directories.
 FORMER_END_S = 5.0
-FORMER_POLL_S = 0.05
 
 
 def run_service(
@@ -71,16 +69,5 @@ def _wait_for_former_processes(directories: Sequence[str]) -> None:
     refuses to start later."""
     deadline = time.monotonic() + FORMER_END_S
     for directory in directories:
-        try:
-            fd = os.open(os.path.join(directory, LOCK_FILE), os.O_RDWR | os.O_CLOEXEC)
-        except OSError:
-            continue
-        try:
-            while time.monotonic() < deadline:
-                try:
-                    fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                    break
-                except BlockingIOError:
-                    time.sleep(FORMER_POLL_S)
-        finally:
-            os.close(fd)
+        with suppress(OSError), open(os.path.join(directory, LOCK_FILE), "r+b") as lock:
+            wait_for_lock(lock.fileno(), deadline)

@@ -23,6 +23,7 @@ import signal
 import socket
 import time
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, NoReturn
 
 from millstream.broker.platform.cores import bind_event_loop
@@ -234,11 +235,8 @@ class Supervisor:
         if self._was_ready or len(serving) < len(wanted):
             return
         self._was_ready = True
-        first = serving[0]
         bootstrap = [address for each in serving for address in each.bootstrap]
-        self._on_ready(
-            Started(bootstrap, first.console, first.schema_registry, first.admin_port, first.between_brokers)
-        )
+        self._on_ready(replace(serving[0], bootstrap=bootstrap))
         self._service_manager.notify(READY, status=f"serving clients with {len(serving)} processes")
 
     def _report_admin_ports(self) -> None:

@@ -85,7 +85,7 @@ class Cluster(ClusterClient):
                 raise ClusterError(f"a cluster has only one set-up file: remove {setup}, or the setting setup.file")
             self._settings["setup.file"] = str(path)
         self._is_temporary = directory is None
-        self._restore = None if restore is None else Path(restore).absolute()
+        self._restore = None if restore is None else str(Path(restore).absolute())
         self.directory = Path(directory).absolute() if directory is not None else Path()
         self._host: HostProcess | None = None
         self._running: set[int] = set()
@@ -313,7 +313,8 @@ class Cluster(ClusterClient):
                 return
             try:
                 if keep_data:
-                    host.run("keep")
+                    host.send(command="keep")
+                    host.answer()
             finally:
                 host.close()
 
@@ -356,7 +357,6 @@ class Cluster(ClusterClient):
         )
         try:
             answer = host.answer()
-            self.bootstrap, self.schema_registry = answer["bootstrap"], answer["schema_registry"]
         except BaseException:
             host.close()
             if self._is_temporary:
@@ -366,11 +366,14 @@ class Cluster(ClusterClient):
         if self._found_data is None:
             self._found_data = answer["found_data"]
         self._variables = answer["variables"]
-        self._note_logins(answer)
+        self._note_addresses(answer)
         for text in answer["warnings"]:
             warn(text)
 
-    def _note_logins(self, answer: Mapping[str, Any]) -> None:
+    def _note_addresses(self, answer: Mapping[str, Any]) -> None:
+        """Note how clients connect. `answer` is a description of control_requests.py."""
+        self.bootstrap, self.schema_registry = answer["bootstrap"], answer["schema_registry"]
+        self._needs_other_login = answer["needs_other_login"]
         if "login" in answer:
             self._login, self._passwords = answer["login"], answer["passwords"]
             self.command_config = Path(answer["command_config"])
@@ -395,5 +398,4 @@ class Cluster(ClusterClient):
         # Import the client now, so that the time for it overlaps with the start of the nodes.
         import millstream.broker.client.topics  # noqa: F401
 
-        answer = self._host.answer()
-        self._running, self._needs_other_login = set(answer["serving"]), answer["needs_other_login"]
+        self._running = set(self._host.answer()["serving"])

@@ -26,7 +26,7 @@ from typing import Any, TextIO
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import ConfigError
-from millstream.broker.tools.cli.cluster.control_requests import ClusterRequests, logins_of
+from millstream.broker.tools.cli.cluster.control_requests import ClusterRequests
 from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
 
 STDIN, STDOUT, STDERR = 0, 1, 2
@@ -58,14 +58,12 @@ def main() -> None:
     except (ClientError, ConfigError) as error:
         _write(answers, {"id": first["id"], "error": str(error)})
         return
-    addresses = {"bootstrap": cluster.bootstrap, "schema_registry": cluster.schema_registry}
+    requests = ClusterRequests(cluster, first["settings"])
     found = {"warnings": cluster.warnings, "found_data": [str(each) for each in cluster.found_data]}
-    _write(
-        answers, {"id": first["id"], **addresses, **logins_of(cluster), **found, "variables": cluster.needs.variables}
-    )
+    described = requests.answer({"command": "describe"})
+    _write(answers, {"id": first["id"], **described, **found, "variables": cluster.needs.variables})
     import millstream.broker.node.process  # noqa: F401 - loaded once, before the nodes are forked
 
-    requests = ClusterRequests(cluster, first["settings"])
     is_temporary = first["is_temporary"]
     try:
         while _wait_for_request(parent, first["owner"]) and (line := _read_line().strip()):
@@ -79,7 +77,7 @@ def main() -> None:
     except BrokenPipeError:
         pass  # the test was killed while it waited for an answer
     finally:
-        cluster.stop(cluster.node_ids, signal.SIGKILL)
+        cluster.kill(cluster.node_ids)
         if is_temporary:
             shutil.rmtree(directory, ignore_errors=True)
     os._exit(0)  # at once: destroying all objects takes longer than starting a node

@@ -7,7 +7,6 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any
 
@@ -23,17 +22,8 @@ class HostProcess:
 
     The host and all nodes exit when this process exits for whatever reason."""
 
-    def __init__(
-        self,
-        directory: Path,
-        *,
-        nodes: int,
-        settings: Mapping[str, str],
-        is_temporary: bool,
-        restore: Path | None = None,
-        port: int = 0,
-        is_secure: bool = False,
-    ) -> None:
+    def __init__(self, directory: Path, **cluster: object) -> None:
+        """`cluster` has the other fields of the host's first line. `answer` returns its result."""
         if sys.platform == "win32":
             raise ClusterError("Millstream does not run on Windows itself: use WSL or Docker")
         self._owner = os.getpid()
@@ -41,16 +31,7 @@ class HostProcess:
         self._log_path = directory / "host.log"
         with self._log_path.open("ab") as log:
             self._process = start_host(log)
-        self.send(
-            directory=str(directory),
-            nodes=nodes,
-            owner=self._owner,
-            settings=dict(settings),
-            is_temporary=is_temporary,
-            restore=None if restore is None else str(restore),
-            port=port,
-            is_secure=is_secure,
-        )
+        self.send(directory=str(directory), owner=self._owner, **cluster)
 
     def send(self, **command: object) -> None:
         """Send a command without waiting. `answer` returns its result."""
@@ -79,10 +60,6 @@ class HostProcess:
     def is_inherited(self) -> bool:
         """Whether this process was forked from the one that has started the host."""
         return os.getpid() != self._owner
-
-    def run(self, command: str, nodes: Sequence[int] = ()) -> None:
-        self.send(command=command, nodes=list(nodes))
-        self.answer()
 
     def close(self) -> None:
         """Kill all nodes and wait until their data is deleted."""

@@ -28,9 +28,8 @@ class SurroundingCluster(Cluster):
     def __init__(self, directory: str) -> None:
         found = _ask_cluster(Path(directory), command="describe")
         super().__init__(len(found["nodes"]), directory=directory)
-        self.bootstrap, self.schema_registry = found["bootstrap"], found["schema_registry"]
-        self._note_logins(found)
-        self._first_bootstrap = found.get("first_bootstrap")
+        self._note_addresses(found)
+        self._first_bootstrap = found["first_bootstrap"]
         # The set-up file that the tests have applied, and the number of pytest's workers that share the cluster.
         self.setup_file: str | None = None
         self.worker_count = 1
@@ -48,8 +47,7 @@ class SurroundingCluster(Cluster):
         """Give the nodes these settings until the block ends. Stopped and paused nodes stay as they are."""
         texts = setting_texts(settings)
         found = _ask_cluster(self.directory, command="configure", settings=texts, pid=os.getpid())
-        self.bootstrap, self.schema_registry = found["bootstrap"], found["schema_registry"]
-        self._needs_other_login = found["needs_other_login"]
+        self._note_addresses(found)
         if overruled := found["overruled"]:
             warn(f"`millstream cluster run` overrules {', '.join(overruled)} of millstream_settings")
         for node in found["outdated"]:

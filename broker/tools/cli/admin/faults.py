@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from enum import StrEnum
 from typing import Annotated
 
 import typer
@@ -23,13 +22,6 @@ Control = Annotated[
         help="Address of any node that was started with test.control.port.",
     ),
 ]
-
-
-class Action(StrEnum):
-    ERROR = "error"
-    DELAY = "delay"
-    SILENCE = "silence"
-    DISCONNECT = "disconnect"
 
 
 @app.command("add")
@@ -57,16 +49,8 @@ def add(
       millstream faults add Fetch --delay 1 --client-id billing
       millstream faults add Produce --disconnect --served --skip 2 --times 1
     """
-    chosen = [
-        action
-        for action, is_chosen in (
-            (Action.ERROR, bool(error)),
-            (Action.DELAY, delay > 0),
-            (Action.SILENCE, silence),
-            (Action.DISCONNECT, disconnect),
-        )
-        if is_chosen
-    ]
+    actions = {"error": bool(error), "delay": delay > 0, "silence": silence, "disconnect": disconnect}
+    chosen = [action for action, is_chosen in actions.items() if is_chosen]
     if len(chosen) != 1:
         raise typer.BadParameter("give one of --error, --delay, --silence and --disconnect")
     rule = {"action": chosen[0], "api": api, "error": error, "seconds": delay, "skip": skip, "served": served}

@@ -129,21 +129,15 @@ def _older_nodes(client: Client, responses: Mapping[int, ApiVersionsResponse]) -
 
 def _features(responses: Mapping[int, ApiVersionsResponse]) -> dict[str, Feature]:
     """The features that all brokers have."""
-    found: dict[str, Feature] = {}
-    for position, response in enumerate(responses.values()):
-        levels = {one.name: one.max_version_level for one in response.finalized_features}
-        supported = {one.name: one for one in response.supported_features}
-        if position == 0:
-            found = {
-                name: Feature(name, levels.get(name, 0), one.min_version, one.max_version)
-                for name, one in sorted(supported.items())
-            }
-        for name, feature in list(found.items()):
-            if name not in supported:
-                del found[name]
-                continue
-            feature.lowest = max(feature.lowest, supported[name].min_version)
-            feature.newest = min(feature.newest, supported[name].max_version)
+    if not responses:
+        return {}
+    levels = {one.name: one.max_version_level for one in next(iter(responses.values())).finalized_features}
+    supported = [{one.name: one for one in response.supported_features} for response in responses.values()]
+    found = {}
+    for name in sorted(set(supported[0]).intersection(*supported)):
+        lowest = max(each[name].min_version for each in supported)
+        newest = min(each[name].max_version for each in supported)
+        found[name] = Feature(name, levels.get(name, 0), lowest, newest)
     return found
 
 

@@ -203,12 +203,10 @@ def _read_password(user: str) -> str:
 def _write_first_users(data: Path, user: str, password: str, mechanisms: Sequence[Mechanism], iterations: int) -> None:
     from millstream.broker.cluster import write_first_users
     from millstream.broker.extensions.backup import set_recovered_user
-    from millstream.broker.tools.cli.data_directory.backup import errors_of_directories
     from millstream.wal import OsFilesystem
 
     if (data / "metadata").exists():
-        with errors_of_directories():
-            set_recovered_user(str(data), user, password, mechanisms, iterations)
+        set_recovered_user(str(data), user, password, mechanisms, iterations)
         say(f"User {user} can log in with {' and '.join(mechanisms)} when the node has started.")
         return
     write_first_users(OsFilesystem(), str(data), {user: password}, mechanisms, iterations=iterations)

@@ -35,6 +35,10 @@ DATA_OPTION = typer.Option(
 )
 Directory = Annotated[Path, DATA_OPTION]
 DEFAULT_DIRECTORY = Path("cluster-data")
+Settings = Annotated[
+    list[str] | None,
+    typer.Option("--set", "-s", metavar="KEY=VALUE", help="A setting for every node. Can be repeated."),
+]
 SetupFile = Annotated[
     str | None,
     typer.Option(
@@ -187,10 +191,7 @@ def start(
             help="Port of the first broker. The other brokers, and then the controllers, use the ports after it.",
         ),
     ] = 9092,
-    settings: Annotated[
-        list[str] | None,
-        typer.Option("--set", "-s", metavar="KEY=VALUE", help="A setting for every node. Can be repeated."),
-    ] = None,
+    settings: Settings = None,
     setup: SetupFile = None,
     secure: Secure = False,
     as_json: Annotated[
@@ -286,10 +287,7 @@ def run(
             help="Port of the first broker. The other brokers use the ports after it. 0 means any free ports.",
         ),
     ] = 0,
-    settings: Annotated[
-        list[str] | None,
-        typer.Option("--set", "-s", metavar="KEY=VALUE", help="A setting for every node. Can be repeated."),
-    ] = None,
+    settings: Settings = None,
     setup: SetupFile = None,
     secure: Secure = False,
 ) -> None:

@@ -12,14 +12,22 @@ The answer describes the cluster, or has `error` with the reason.
 from __future__ import annotations
 
 import os
-import signal
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.text.config_errors import ConfigError
 from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
 from millstream.broker.tools.cli.settings_for_tests import CONTROL_DIRECTORY, settings_for_tests
+
+# What tests and people can do to nodes, and the words that report the result for one node.
+NODE_COMMANDS: Mapping[str, tuple[Callable[[LocalCluster, list[int]], None], str]] = {
+    "kill": (LocalCluster.kill, "was killed"),
+    "stop": (LocalCluster.stop, "has stopped"),
+    "start": (LocalCluster.start, "is ready"),
+    "pause": (LocalCluster.pause, "is paused"),
+    "resume": (LocalCluster.resume, "is running again"),
+}
 
 
 class ClusterRequests:
@@ -45,27 +53,17 @@ class ClusterRequests:
             "needs_other_login": cluster.needs_other_login,
             "schema_registry": cluster.schema_registry,
             "nodes": cluster.node_ids,
-            **logins_of(cluster),
+            **_logins_of(cluster),
             "serving": list(filter(cluster.is_serving, cluster.node_ids)),
             "outdated": cluster.outdated_nodes(),
             "overruled": [key for key, value in settings.items() if self._fixed.get(key, value) != value],
         }
 
     def _carry_out(self, request: Mapping[str, Any]) -> None:
-        cluster, nodes = self._cluster, request.get("nodes", [])
         match request.get("command"):
-            case "start":
-                cluster.start(nodes)
-            case "stop":
-                cluster.stop(nodes)
-            case "kill":
-                cluster.stop(nodes, signal.SIGKILL)
-            case "pause":
-                for node_id in nodes:
-                    cluster.pause(node_id)
-            case "resume":
-                for node_id in nodes:
-                    cluster.resume(node_id)
+            case str(name) if name in NODE_COMMANDS:
+                action, _ = NODE_COMMANDS[name]
+                action(self._cluster, request.get("nodes", []))
             case "configure":
                 self._configure(request.get("settings", {}))
                 self._user_pids.add(request["pid"])
@@ -104,7 +102,7 @@ class ClusterRequests:
         self._cluster.change_settings({**settings_for_tests(self._cluster.directory), **settings, **self._fixed})
 
 
-def logins_of(cluster: LocalCluster) -> dict[str, object]:
+def _logins_of(cluster: LocalCluster) -> dict[str, object]:
     """What the test must know about a secure cluster."""
     if (security := cluster.security) is None:
         return {}

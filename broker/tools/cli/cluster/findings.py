@@ -14,7 +14,7 @@ from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import TimedOut
 from millstream.broker.client.quorum import describe_quorum
 from millstream.broker.client.reassignments import FENCED_BROKERS_MIN_VERSION, running_moves
-from millstream.broker.client.releases import features_of_reachable, known_releases
+from millstream.broker.client.releases import known_features, known_releases
 from millstream.broker.config import MIN_ISR
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
@@ -92,14 +92,12 @@ def _upgrade_notes(client: Client, metadata: MetadataResponse, findings: Sequenc
     """The note about an unfinished upgrade, if there is one. Each broker is asked, because older ones cannot tell."""
     silent = {each.node_id for each in findings if each.kind in (Kind.NODE_UNAVAILABLE, Kind.NODE_SILENT)}
     brokers = [broker for broker in metadata.brokers if broker.node_id not in silent]
-    responses = features_of_reachable(client.bootstrap, [(broker.host, broker.port) for broker in brokers])
     levels, newest = [], {}
-    for broker, response in zip(brokers, responses, strict=True):
-        if response is not None:
-            levels += [each.max_version_level for each in response.finalized_features if each.name == METADATA_VERSION]
-            for each in response.supported_features:
-                if each.name == METADATA_VERSION:
-                    newest[broker.node_id] = each.max_version
+    for node_id, response in known_features(client.bootstrap, brokers).items():
+        levels += [each.max_version_level for each in response.finalized_features if each.name == METADATA_VERSION]
+        for each in response.supported_features:
+            if each.name == METADATA_VERSION:
+                newest[node_id] = each.max_version
     reachable = [each for each in brokers if each.node_id in newest]
     note = upgrade_note(max(levels), newest, known_releases(client.bootstrap, reachable)) if levels else ""
     return [note] if note else []

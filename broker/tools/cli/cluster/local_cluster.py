@@ -15,7 +15,6 @@ This process keeps every port of the cluster reserved (local_ports.py).
 
 from __future__ import annotations
 
-import ctypes
 import json
 import logging
 import os
@@ -33,7 +32,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.config.listeners import Listener
 from millstream.broker.config.node_settings import SETUP_FILE
-from millstream.broker.platform.data_directory import write_private
+from millstream.broker.platform.data_directory import UnusableDirectory, write_private
 from millstream.broker.platform.program_files import has_program_changed
 from millstream.broker.text.hosts import PORT_MAX
 from millstream.broker.text.properties import escape_value, read_properties_file
@@ -42,6 +41,7 @@ from millstream.broker.tools.cli.cluster.local_ports import HttpPorts, ReservedP
 from millstream.broker.tools.cli.cluster.setup_needs import SetupNeeds, setup_needs
 from millstream.broker.tools.cli.node_log import log_to_stderr
 from millstream.broker.tools.cli.output import counted, os_error_text
+from millstream.broker.tools.processes.child import signal_when_parent_ends
 from millstream.broker.tools.python_command import python_command
 from millstream.diagnostics_signal import diagnostics_blocked
 from millstream.wal import StorageError
@@ -59,8 +59,6 @@ REPORT_BYTES_MAX = 4096
 SECURITY_DIRECTORY = "security"
 # Upper limit of the file descriptors that a forked node closes.
 OPEN_FILES_MAX = 4096
-# From Linux's <sys/prctl.h>.
-PR_SET_PDEATHSIG = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,8 +189,7 @@ class LocalCluster:
 
     def run_all(self) -> None:
         """Resume the paused nodes, start those that have ended, and wait until all are ready. Raises ClientError."""
-        for node_id in list(self._paused):
-            self.resume(node_id)
+        self.resume(list(self._paused))
         self.launch([each for each in self.node_ids if not self.is_serving(each)])
         self._wait_until_ready([each for each in self.node_ids if not self._running[each].is_ready])
 
@@ -298,13 +295,16 @@ class LocalCluster:
         """Release the ports. They are also released when this process exits."""
         self._reserved.close()
 
-    def pause(self, node_id: int) -> None:
-        if node_id in self._running:
+    def kill(self, node_ids: Sequence[int]) -> None:
+        self.stop(node_ids, signal.SIGKILL)
+
+    def pause(self, node_ids: Sequence[int]) -> None:
+        for node_id in self._running.keys() & node_ids:
             self._running[node_id].send(signal.SIGSTOP)
             self._paused.add(node_id)
 
-    def resume(self, node_id: int) -> None:
-        if node_id in self._running:
+    def resume(self, node_ids: Sequence[int]) -> None:
+        for node_id in self._running.keys() & node_ids:
             self._running[node_id].send(signal.SIGCONT)
             self._paused.discard(node_id)
 
@@ -470,7 +470,7 @@ def _run(
             os.dup2(source, target)
         signal.set_wakeup_fd(-1)  # inherited from the parent, like the file descriptors
         _close_all_except(ready_writer, parent_reader)
-        _resume_when_parent_exits()
+        signal_when_parent_ends(signal.SIGCONT)  # a paused node could not shut down
         if loads_program:
             _load_program_again(properties, ready_writer, parent_reader)
         _serve(config, ready_writer, parent_reader)
@@ -499,12 +499,12 @@ def _serve(config: BrokerConfig, ready_writer: int, parent_reader: int) -> None:
     try:
         log_to_stderr("INFO")
         threading.Thread(target=_stop_when_parent_exits, args=(parent_reader,), daemon=True).start()
-        from millstream.broker.node.process import REFUSALS, run_node
+        from millstream.broker.node.process import run_node
 
         try:
             node_count = max(1, len(config.controller_quorum_voters))
             status = run_node(config, on_ready=lambda node: _report_ready(ready_writer), process_count=node_count)
-        except (*REFUSALS, ClientError, ConfigError, StorageError, OSError) as error:
+        except (UnusableDirectory, ClientError, ConfigError, StorageError, OSError) as error:
             reason = os_error_text(error) if isinstance(error, OSError) else str(error)
             logger.error("%s", reason)
             os.write(ready_writer, (REFUSED + reason.encode(errors="replace"))[:REPORT_BYTES_MAX])
@@ -525,14 +525,6 @@ def _close_all_except(*kept: int) -> None:
         os.closerange(begin, fd)
         begin = fd + 1
     os.closerange(begin, OPEN_FILES_MAX)
-
-
-def _resume_when_parent_exits() -> None:
-    """Ask for SIGCONT when the parent exits.
-
-    A paused node could not shut down when its parent has exited. Only Linux can send a signal then."""
-    if sys.platform == "linux":
-        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGCONT)
 
 
 def _report_ready(ready_writer: int) -> None:

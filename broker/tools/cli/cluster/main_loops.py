@@ -16,7 +16,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -24,7 +24,7 @@ from millstream.broker.client.control_socket import CONTROL_SOCKET, control_addr
 from millstream.broker.client.errors import ClientError
 from millstream.broker.platform.program_files import PROGRAM_CHANGED, has_program_changed
 from millstream.broker.tools.cli.cluster.by_address import directory_of_address, is_private
-from millstream.broker.tools.cli.cluster.control_requests import ClusterRequests
+from millstream.broker.tools.cli.cluster.control_requests import NODE_COMMANDS, ClusterRequests
 from millstream.broker.tools.cli.cluster.local_cluster import LocalCluster
 from millstream.broker.tools.cli.cluster.screen import LiveScreen, PlainScreen, Screen
 from millstream.broker.tools.cli.cluster.state import observe
@@ -52,13 +52,6 @@ class Console:
         self._cleanup = ExitStack()
         self.controls: list[socket.socket] = []
         self._listen_in(cluster.directory)
-        self._commands: dict[str, Callable[[int], str]] = {
-            "kill": self._kill,
-            "stop": self._stop,
-            "start": self._start,
-            "pause": self._pause,
-            "resume": self._resume,
-        }
 
     def _listen_in(self, directory: Path) -> None:
         path = directory / CONTROL_SOCKET
@@ -141,46 +134,30 @@ class Console:
             with suppress(json.JSONDecodeError):
                 return json.dumps(self._requests.answer(json.loads(line)))
         name, _, number = line.strip().partition(" ")
-        command = self._commands.get(name)
-        if command is None or not number.strip().isdecimal() or int(number) not in self._cluster.node_ids:
+        if name not in NODE_COMMANDS or not number.strip().isdecimal() or int(number) not in self._cluster.node_ids:
             nodes = ", ".join(map(str, self._cluster.node_ids))
             return f"error: invalid command {line.strip()!r}; the commands are {HELP}, and N is one of {nodes}"
         try:
-            result = command(int(number))
+            result = self._change_node(name, int(number))
         except ClientError as error:
             result = f"error: {error}"
         if name == "start" and has_program_changed():
             return f"{result}. {PROGRAM_CHANGED}: stop the whole cluster with Ctrl-C, and restart it"
         return result
 
-    def _kill(self, node_id: int) -> str:
-        self._cluster.stop([node_id], signal.SIGKILL)
-        return f"node {node_id} was killed"
-
-    def _stop(self, node_id: int) -> str:
-        self._cluster.stop([node_id])
-        return f"node {node_id} has stopped"
-
-    def _start(self, node_id: int) -> str:
+    def _change_node(self, name: str, node_id: int) -> str:
         missing = [
             other for other in self._cluster.node_ids if other != node_id and not self._cluster.is_serving(other)
         ]
-        if 2 * len(missing) >= len(self._cluster.node_ids):
+        if name == "start" and 2 * len(missing) >= len(self._cluster.node_ids):
             # The node cannot become ready without a majority. Do not wait for it: that would block the commands that
             # start the other nodes.
             self._cluster.launch([node_id])
             others = " or ".join(map(str, missing))
             return f"node {node_id} waits for a majority of the nodes: also start node {others}"
-        self._cluster.start([node_id])
-        return f"node {node_id} is ready"
-
-    def _pause(self, node_id: int) -> str:
-        self._cluster.pause(node_id)
-        return f"node {node_id} is paused"
-
-    def _resume(self, node_id: int) -> str:
-        self._cluster.resume(node_id)
-        return f"node {node_id} is running again"
+        action, result = NODE_COMMANDS[name]
+        action(self._cluster, [node_id])
+        return f"node {node_id} {result}"
 
 
 def wake_on_signals() -> int:
@@ -220,7 +197,7 @@ def run_with_cluster(
             cluster.start(cluster.node_ids)
             status = _status_after_signal(wake) or _run(command, cluster, settings, wake)
         finally:
-            cluster.stop(cluster.node_ids, signal.SIGKILL)
+            cluster.kill(cluster.node_ids)
     finally:
         if status == 0:
             shutil.rmtree(directory, ignore_errors=True)

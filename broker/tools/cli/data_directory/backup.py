@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Annotated
@@ -13,9 +13,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from millstream.broker.client.errors import ClientError, InvalidArgument
-from millstream.broker.metadata import UnknownMetadata, name_partitions, name_some
-from millstream.broker.metadata_log import WrongDirectory
-from millstream.broker.platform.data_directory import DirectoryInUse
+from millstream.broker.metadata import name_partitions, name_some
 from millstream.broker.text.printing import size_text
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import counted, progress_bar, say, show_json, show_result, show_rows
@@ -62,7 +60,7 @@ def backup(
 
     if not os.path.exists(data):
         raise InvalidArgument(f"there is no directory {data}: name the data directory of the node with --data")
-    with errors_of_directories(), progress_bar("Copying", total=size_of(data)) as advance:
+    with progress_bar("Copying", total=size_of(data)) as advance:
         try:
             created = create_backup(data, directory, advance, bytes_per_second=throttle)
         except OSError as error:
@@ -72,7 +70,7 @@ def backup(
     manifest, size = created.manifest, created.bytes
     show_result(
         {"cluster_id": manifest.cluster_id, "node_id": manifest.node_id, "bytes": size, "left_out": created.left_out}
-        | _gaps(created.completeness),
+        | asdict(created.completeness),
         f"Copied node {manifest.node_id} of cluster {manifest.cluster_id} to {directory} ({size_text(size)}).",
         as_json=as_json,
     )
@@ -130,7 +128,7 @@ def restore(
         raise InvalidArgument(f"{absent[0]} does not exist")
     size = sum(map(size_of, backup))
     what, total = ("Checking", size) if check else ("Restoring", 2 * size)
-    with errors_of_directories(), progress_bar(what, total=total) as advance:
+    with progress_bar(what, total=total) as advance:
         checked = (
             check_backup(first, advance, others=others, as_new_cluster=as_new_cluster, accept_loss=accept_loss)
             if check
@@ -212,24 +210,6 @@ def _say_changes(reconciled: Reconciled) -> None:
         say(f"These groups stood beyond the end of a partition, and continue at its end: {groups}.")
 
 
-def _gaps(gaps: Completeness) -> dict[str, object]:
-    return {
-        "lost": gaps.lost,
-        "behind": gaps.behind,
-        "moving": gaps.moving,
-        "new": gaps.new,
-        "elsewhere": gaps.elsewhere,
-    }
-
-
-@contextmanager
-def errors_of_directories() -> Iterator[None]:
-    try:
-        yield
-    except (WrongDirectory, DirectoryInUse, UnknownMetadata) as error:
-        raise ClientError(str(error)) from None
-
-
 def _as_object(checked: Checked) -> dict[str, object]:
     return {
         "cluster_id": checked.manifest.cluster_id,
@@ -245,7 +225,7 @@ def _as_object(checked: Checked) -> dict[str, object]:
         "paused_mirrors": checked.paused_mirrors,
         "left_out": checked.left_out,
         "reconciled": asdict(checked.reconciled),
-    } | _gaps(checked.completeness)
+    } | asdict(checked.completeness)
 
 
 def size_of(directory: str) -> int:
@@ -286,7 +266,7 @@ def recover(
     """
     from millstream.broker.extensions.backup import recover_partitions
 
-    with errors_of_directories(), progress_bar("Reading", total=size_of(data)) as advance:
+    with progress_bar("Reading", total=size_of(data)) as advance:
         recovered = recover_partitions(data, advance, node_id=node_id, only_check=check)
     if as_json:
         show_json(_recovered_as_object(recovered))

@@ -69,7 +69,10 @@ class KafkaCommand(HelpCommand):
             ctx.default_map = {"timeout": TIMEOUT_S}
         options = [each for each in self.params if isinstance(each, TyperOption)]
         typed_names = _typed_names(_name(ctx), options, ctx.meta.get(_TYPED, args))
-        refuse_repeated_options(options, arguments, typed_names)
+        # As in Kafka's tools. Otherwise `quotas set ... --user alice --user bob` would only limit bob.
+        for option in _repeated_options(options, arguments):
+            typed = typed_names.get(option, option)
+            raise typer.BadParameter("it is given twice, but can only have one value", param_hint=typed)
         _report_pointless_options(_name(ctx), options, arguments, typed_names)
         try:
             return super().parse_args(ctx, arguments)
@@ -227,19 +230,8 @@ def _report_pointless_options(
             say_no_effect(typed_names.get(option, option), f"{typed_names.get(other, other)} overrules it")
 
 
-def refuse_repeated_options(
-    options: Sequence[TyperOption], arguments: Sequence[str], typed_names: Mapping[str, str]
-) -> None:
-    """Refuse options that are given twice with different values, as Kafka's tools do.
-
-    Otherwise `quotas set producer_byte_rate=1000 --user alice --user bob` would only limit bob. `options` are those of
-    the command. Raises typer.BadParameter."""
-    for option in _repeated_options(options, arguments):
-        typed = typed_names.get(option, option)
-        raise typer.BadParameter("it is given twice, but can only have one value", param_hint=typed)
-
-
 def _repeated_options(options: Sequence[TyperOption], arguments: Sequence[str]) -> Iterator[str]:
+    """Those of a command's `options` that are given twice with different values."""
     by_name = {
         name: option
         for option in options

@@ -4,20 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from millstream.broker.tools.cli.other_tools.console_client_options import consumer_options, producer_options
 from millstream.broker.tools.cli.other_tools.kafka_cli_rewrites import (
+    as_arguments,
     config_entity,
     election,
     feature_levels,
     group_filters,
-    moved_partitions,
-    moved_topics,
     new_voter,
     quota_entities,
-    quota_filter,
-    topic_list,
 )
+from millstream.broker.tools.cli.partitions.reassignment_files import read_partitions, read_topics
 from millstream.broker.tools.cli.records.console_properties import NOT_TUNED, consumer_properties, producer_properties
 from millstream.broker.tools.cli.topics.patterns import name_filters, names_or_patterns
 
@@ -182,20 +181,24 @@ TRANSLATIONS: Mapping[str, Translation] = {
             "others could see it. The command asks for it, or reads it from standard input: < password.txt",
         )
     ),
-    "quotas list": Translation(rewrite=quota_filter),
+    "quotas list": Translation(rewrite=partial(quota_entities, is_filter=True)),
     "quotas set": _QUOTAS,
     "quotas delete": _QUOTAS,
     "configs describe": Translation(rewrite=config_entity),
     "configs alter": Translation(rewrite=config_entity),
-    "partitions plan": Translation(options={"--broker-list": ("--to",)}, rewrite=moved_topics),
+    "partitions plan": Translation(
+        options={"--broker-list": ("--to",)}, rewrite=as_arguments("--topics-to-move-json-file", read_topics)
+    ),
     "partitions apply": replace(
         _PLAN, ignored={"--replica-alter-log-dirs-throttle": "this command moves nothing between directories"}
     ),
     "partitions status": _PLAN,
     "partitions sizes": Translation(
-        flags={"--describe": ()}, options={"--broker-list": ("--nodes",)}, rewrite=topic_list
+        flags={"--describe": ()},
+        options={"--broker-list": ("--nodes",)},
+        rewrite=as_arguments("--topic-list", lambda names: filter(None, names.split(","))),
     ),
-    "partitions cancel": Translation(rewrite=moved_partitions),
+    "partitions cancel": Translation(rewrite=as_arguments("--reassignment-json-file", read_partitions)),
     "partitions elect-leaders": Translation(
         flags={"--all-topic-partitions": ()}, options={"--admin.config": ("--command-config",)}, rewrite=election
     ),

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import typer
 
 from millstream.broker.text.properties import read_properties_file
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.output import say_no_effect
-from millstream.broker.tools.cli.partitions.reassignment_files import read_partitions, read_topics
+from millstream.broker.tools.cli.partitions.reassignment_files import read_partitions
 from millstream.protocol.primitives import STRING_SIZE_MAX
 
 # The levels of metadata.version that Kafka's releases use.
@@ -41,7 +41,7 @@ _CONFIG_ENTITIES = {
     "groups": "group",
     "client-metrics": "client-metrics",
 }
-# The options that the functions below read. No table of a command lists them, but an error must not call them unknown.
+# The options that only a rewrite reads. No table of a command lists them, but an error must not call them unknown.
 REWRITTEN_OPTIONS = frozenset({
     "--entity-type", "--entity-name", "--entity-default", "--broker-defaults", "--add-config", "--add-config-file",
     "--delete-config", "--topics-to-move-json-file", "--feature", "--metadata", "--release-version", "--topic-list",
@@ -60,13 +60,10 @@ def names_quota_entity(arguments: Sequence[str]) -> bool:
     return not _QUOTA_ENTITIES.keys().isdisjoint(values) or not _QUOTA_OPTIONS.isdisjoint(options)
 
 
-def quota_filter(arguments: Sequence[str]) -> list[str]:
-    """Translate the entity options of kafka-configs to a quota filter. An --entity-type may lack its name."""
-    return quota_entities(arguments, is_filter=True)
-
-
 def quota_entities(arguments: Sequence[str], *, is_filter: bool = False) -> list[str]:
-    """Replace `--entity-type users --entity-name alice` with `--user alice`. Types and names are paired in order."""
+    """Replace `--entity-type users --entity-name alice` with `--user alice`. Types and names are paired in order.
+
+    In a filter, an --entity-type may lack its name."""
     types: list[str] = []
     names: list[str | None] = []
     rest: list[str] = []
@@ -151,22 +148,14 @@ def group_filters(arguments: Sequence[str]) -> list[str]:
     return rest
 
 
-def moved_topics(arguments: Sequence[str]) -> list[str]:
-    """Replace `--topics-to-move-json-file` with the topics in the file."""
-    rest = list(arguments)
-    return [topic for path in take_option(rest, "--topics-to-move-json-file") for topic in read_topics(path)] + rest
+def as_arguments(option: str, names_in: Callable[[str], Iterable[str]]) -> Callable[[Sequence[str]], list[str]]:
+    """A rewrite that replaces an option with the names that `names_in` finds in its value, such as a file's topics."""
 
+    def rewrite(arguments: Sequence[str]) -> list[str]:
+        rest = list(arguments)
+        return [name for value in take_option(rest, option) for name in names_in(value)] + rest
 
-def moved_partitions(arguments: Sequence[str]) -> list[str]:
-    """Replace `--reassignment-json-file` with the partitions in the file."""
-    rest = list(arguments)
-    return [name for path in take_option(rest, "--reassignment-json-file") for name in read_partitions(path)] + rest
-
-
-def topic_list(arguments: Sequence[str]) -> list[str]:
-    """Replace `--topic-list a,b` with these topics."""
-    rest = list(arguments)
-    return [topic for names in take_option(rest, "--topic-list") for topic in names.split(",") if topic] + rest
+    return rewrite
 
 
 def election(arguments: Sequence[str]) -> list[str]:
