@@ -26,7 +26,6 @@ from millstream.broker.client.connection import Connection
 from millstream.broker.extensions.mirrors.incoming.source_reader import (
     Delivery,
     Fetched,
-    FetchLimits,
     Pace,
     Position,
     SourceReader,
@@ -37,6 +36,7 @@ from millstream.broker.log.checkpoint.checkpoint_files import CheckpointFiles
 from millstream.broker.log.files.disk import Disk, LogDisk, LogFilesystem
 from millstream.broker.log.files.partition_directory import DelayedDeletions, LogIdentity, NewFiles
 from millstream.broker.log.producers.producer_snapshots import LargeSnapshot
+from millstream.broker.operations.mirror_settings import parse_settings
 from millstream.broker.platform.platform import WorkerThread
 from millstream.broker.security.tls import following_context
 from millstream.protocol import decode, encode, encoding
@@ -247,7 +247,7 @@ def test_copy_for_tiered_storage_is_the_same_while_the_log_grows() -> None:
 @pytest.mark.exhaustive
 def test_reader_of_a_mirror_goes_on_while_its_partitions_change() -> None:
     delivered, partitions = SimpleQueue[Delivery](), range(50)
-    limits = FetchLimits(min_bytes=1, partition_bytes=100, response_bytes=100_000, wait_ms=0)
+    limits = {"fetch.max.bytes": "100", "fetch.response.max.bytes": "100000", "fetch.wait.max.ms": "0"}
     next_offsets: dict[Position, int] = {}
 
     def begin(partition: int) -> None:
@@ -259,8 +259,9 @@ def test_reader_of_a_mirror_goes_on_while_its_partitions_change() -> None:
         deliver(client, "t", [{"value": b"value", "partition": each} for each in partitions] * 2)
         host, port = source.bootstrap.split(":")
         connect = partial(Connection, host, int(port), timeout_s=TIMEOUT_S)
+        settings = parse_settings({"bootstrap.servers": source.bootstrap, **limits})
         reader = SourceReader(
-            "test", connect, limits, Pace(1e12), MirrorMemory(), lambda _, delivery: delivered.put(delivery)
+            "test", connect, settings, Pace(1e12), MirrorMemory(), lambda _, delivery: delivered.put(delivery)
         )
         for partition in partitions:
             begin(partition)

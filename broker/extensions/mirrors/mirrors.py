@@ -129,24 +129,14 @@ class Mirrors:
         try:
             settings = parse_settings(mirror.settings)
             require_named_token(settings, services.config)
-            if settings.mirror_direction == "out":
-                self.outgoing[name] = settings
-                return
-            link = Link(
-                mirror,
-                node_id=services.node_id,
-                publisher=services.metadata,
-                partitions=services.partitions,
-                clock=services.clock,
-                report=self.change,
-                memory=self._memory,
-                rewinder=self._rewinder,
-            )
         except ConfigError as error:
             self.problems[name] = str(error)
             logger.error("the mirror %s cannot be used on this node: %s", name, error)
             return
-        self.links[name] = link
+        if settings.mirror_direction == "out":
+            self.outgoing[name] = settings
+            return
+        self.links[name] = Link(mirror, settings, services, self.change, self._memory, self._rewinder)
         for partition in list(services.partitions):
             if partition.mirror == name:
                 self._lead_or_drop(partition)

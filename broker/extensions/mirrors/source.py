@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
-from queue import SimpleQueue
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Address, Connection
 from millstream.broker.client.errors import ClientError, HandshakeCut, NoBroker, TimedOut, Unreachable
 from millstream.broker.extensions.mirrors.sync.absences import Absences
 from millstream.broker.operations.mirror_settings import MirrorSettings
-from millstream.broker.platform.cores import run_on_any_core
+from millstream.broker.platform.outside_threads import OutsideThreads
 from millstream.broker.security import Acl
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError
 from millstream.protocol.messages.metadata import MetadataResponse, MetadataResponseTopic
@@ -73,13 +72,10 @@ class Source:
         self.schemas_read_s = self.reading_schemas_s = 0.0
         self._settings = settings
         self._client = Client(settings.bootstrap)
-        self._calls: SimpleQueue[tuple[Callable[[Client], Any], asyncio.Future[Any]] | None] = SimpleQueue()
-        self._loop = asyncio.get_running_loop()
+        self._thread = OutsideThreads(f"mirror-{name}", threads_max=1, call_s_max=None)
         self._is_stopped = False
         # Whether an earlier call has succeeded. Its connections may be stale, so a failed call is then retried once.
         self._has_connected = False
-        self._thread = threading.Thread(target=self._run, name=f"mirror-{name}", daemon=True)
-        self._thread.start()
 
     def forget(self) -> None:
         """Forget the settings and ACLs that earlier refreshes saw, because another node may have refreshed since.
@@ -100,12 +96,10 @@ class Source:
         self.idle_registry = Absences[str]()
 
     async def ask(self, work: Callable[[Client], T]) -> T:
-        """Run `work` on the thread, and return its result. Raises ClientError or KafkaError."""
+        """Run `work` on the thread, and return its result. Raises ClientError, KafkaError or OSError."""
         if self._is_stopped:
-            raise ClientError(STOPPING)  # the thread takes no more calls
-        answer: asyncio.Future[T] = self._loop.create_future()
-        self._calls.put((work, answer))
-        return await answer
+            raise ClientError(STOPPING)  # at once, although the last call may still hang
+        return await self._thread.run(self._call, work)
 
     async def metadata(self, topics: list[str] | None = None) -> SourceMetadata:
         """The source's metadata of `topics`, or of all topics. `topics` has local names, with the mirror's prefix."""
@@ -129,38 +123,22 @@ class Source:
     def stop(self) -> None:
         """Fail all calls soon. Does not wait for the thread."""
         self._is_stopped = True
-        self._calls.put(None)
         self._client.interrupt()
-
-    def _run(self) -> None:
-        run_on_any_core()
-        while (call := self._calls.get()) is not None:
-            work, answer = call
-            result: Any = None
-            problem: BaseException | None = None
-            try:
-                result = self._call(work)
-            except BaseException as error:  # noqa: BLE001 - the caller decides what to do with it
-                problem = error
-                self._client.disconnect()
-                self._has_connected = False
-            try:
-                self._loop.call_soon_threadsafe(_settle, answer, result, problem)
-            except RuntimeError:
-                break  # the event loop has ended
-        self._client.close()
+        with suppress(OSError):  # the process cannot start a thread, so the connections close when they are freed
+            self._thread.submit(self._client.close)
 
     def _call(self, work: Callable[[Client], T]) -> T:
         if self._is_stopped:
             raise ClientError(STOPPING)
+        may_be_stale, self._has_connected = self._has_connected, False
         try:
             result = work(self._client)
-        except Unreachable as error:
-            # Retry once with new connections, because a broker may have restarted since the last call.
-            if not self._has_connected or self._is_stopped or isinstance(error, TimedOut):
-                raise
+        except BaseException as error:
             self._client.disconnect()
-            result = work(self._client)
+            is_lost = isinstance(error, Unreachable) and not isinstance(error, TimedOut)
+            if is_lost and may_be_stale and not self._is_stopped:
+                return self._call(work)  # once more: a broker may have restarted since the last call
+            raise
         self._has_connected = True
         return result
 
@@ -178,15 +156,6 @@ async def ask_once(name: str, settings: MirrorSettings, work: Callable[[Client],
         raise KafkaError(ErrorCode.INVALID_REQUEST, connection_problem(error, settings)) from None
     finally:
         source.stop()
-
-
-def _settle(answer: asyncio.Future[Any], result: Any, problem: BaseException | None) -> None:
-    if answer.done():
-        return
-    if problem is None:
-        answer.set_result(result)
-    else:
-        answer.set_exception(problem)
 
 
 def read_metadata(client: Client, settings: MirrorSettings, topics: list[str] | None = None) -> SourceMetadata:

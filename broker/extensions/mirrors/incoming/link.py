@@ -41,7 +41,6 @@ from millstream.broker.extensions.mirrors.incoming.source_reader import (
     Differs,
     Ended,
     Fetched,
-    FetchLimits,
     Pace,
     Position,
     Refused,
@@ -49,16 +48,14 @@ from millstream.broker.extensions.mirrors.incoming.source_reader import (
 )
 from millstream.broker.extensions.mirrors.source import Source, SourceMetadata, connection_problem
 from millstream.broker.extensions.mirrors.transfer_sizes import MirrorMemory
+from millstream.broker.handler_support import Services
 from millstream.broker.metadata import (
-    MetadataPublisher,
     Mirror,
     MirrorEventKind,
     MirrorState,
     StateKind,
 )
-from millstream.broker.operations.mirror_settings import MirrorSettings, parse_settings
-from millstream.broker.partition import PartitionTable
-from millstream.broker.platform.clock import Clock
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol.errors import ErrorCode, KafkaError, ProtocolError
 from millstream.wal import StorageError
 
@@ -102,29 +99,25 @@ class Link:
     def __init__(
         self,
         mirror: Mirror,
-        *,
-        node_id: int,
-        publisher: MetadataPublisher,
-        partitions: PartitionTable,
-        clock: Clock,
+        settings: MirrorSettings,
+        services: Services,
         report: Report,
         memory: MirrorMemory,
         rewinder: Rewinder,
     ) -> None:
-        """Raises ConfigError if the settings of the mirror cannot be used."""
         self.mirror = mirror
         self.name = mirror.name
-        self.settings: MirrorSettings = parse_settings(mirror.settings)
+        self.settings = settings
         self.source = Source(mirror.name, self.settings)
         self.mirrored_partitions: dict[tuple[bytes, int], MirroredPartition] = {}
-        self._states = PartitionStates(mirror.name, node_id, publisher, clock, report)
+        self._states = PartitionStates(mirror.name, services.node_id, services.metadata, services.clock, report)
         self._loop = asyncio.get_running_loop()
         self._reading: dict[Position, MirroredPartition] = {}
         self._readers: dict[int, SourceReader] = {}
         self._pace = Pace(float(self.settings.mirror_replication_throttled_rate))
         self._memory = memory
         self._rewinder = rewinder
-        self._appender = Appender(self.name, partitions, self)
+        self._appender = Appender(self.name, services.partitions, self)
         self._attention = Attention(self.name, self._examine)
         # Mirrored partitions that have no reader thread yet, because their leader at the source must be looked up
         # first.
@@ -305,18 +298,12 @@ class Link:
         mirrored.position, mirrored.reader, mirrored.has_compared = None, None, False
 
     def _start_reader(self, broker_id: int, metadata: SourceMetadata) -> SourceReader:
-        settings = self.settings
-        limits = FetchLimits(
-            min_bytes=settings.fetch_min_bytes,
-            partition_bytes=settings.fetch_max_bytes,
-            response_bytes=settings.fetch_response_max_bytes,
-            wait_ms=settings.fetch_wait_max_ms,
-        )
         connect = partial(self.source.connection_to, metadata.brokers[broker_id])
         name = f"mirror-{self.name}-{broker_id}"
-        self._readers[broker_id] = SourceReader(name, connect, limits, self._pace, self._memory, self._appender.deliver)
+        reader = SourceReader(name, connect, self.settings, self._pace, self._memory, self._appender.deliver)
+        self._readers[broker_id] = reader
         short_pauses.thread_started()
-        return self._readers[broker_id]
+        return reader
 
     def _back_off(self, mirrored: MirroredPartition, problem: str, *, soon: bool = False) -> None:
         """Stop fetching a partition after a problem, and schedule a retry. Retries never end, but their pauses grow."""

@@ -23,6 +23,7 @@ from millstream.broker.client.errors import ClientError, check
 from millstream.broker.client.requests import CONSUMER_REPLICA
 from millstream.broker.extensions.mirrors.incoming.batches import pieces_of
 from millstream.broker.extensions.mirrors.transfer_sizes import MirrorMemory, Portion
+from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.broker.platform.cores import run_on_any_core
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError, TopicPartition
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
@@ -147,14 +148,6 @@ class Ended:
 Delivery = Fetched | Refused | Compared | Differs | Ended
 
 
-@dataclass(frozen=True, slots=True)
-class FetchLimits:
-    min_bytes: int
-    partition_bytes: int
-    response_bytes: int
-    wait_ms: int
-
-
 class Pace:
     """Limits the rate at which several threads receive. A large answer is followed by a long pause."""
 
@@ -183,16 +176,16 @@ class SourceReader:
         self,
         name: str,
         connect: Callable[[], Connection],
-        limits: FetchLimits,
+        settings: MirrorSettings,
         pace: Pace,
         memory: MirrorMemory,
         deliver: Callable[[SourceReader, Delivery], None],
     ) -> None:
         self._connect = connect
-        self._limits = limits
+        self._settings = settings
         self._pace = pace
         self._memory = memory
-        self._portion = Portion(FIRST_ANSWER_BYTES, limits.response_bytes)
+        self._portion = Portion(FIRST_ANSWER_BYTES, settings.fetch_response_max_bytes)
         self._deliver = deliver
         self._changed = threading.Condition()
         self._positions: dict[TopicPartition, Position] = {}
@@ -360,13 +353,13 @@ class SourceReader:
                 partition=each.partition,
                 current_leader_epoch=each.leader_epoch,
                 fetch_offset=each.offset if offset is None else offset,
-                partition_max_bytes=min(self._limits.partition_bytes, bytes_max),
+                partition_max_bytes=min(self._settings.fetch_max_bytes, bytes_max),
             )
             add_in_order(topics, wanted, each.topic, each.topic_id)
         request = FetchRequest(
             replica_id=CONSUMER_REPLICA,
             max_wait_ms=wait_ms,
-            min_bytes=self._limits.min_bytes,
+            min_bytes=self._settings.fetch_min_bytes,
             max_bytes=bytes_max,
             topics=topics,
         )
@@ -390,7 +383,7 @@ class SourceReader:
         bytes_max = min(self._portion.size_bytes, max(1, int(self._pace.bytes_per_s * ANSWER_S_MAX)))
         bytes_max = self._memory.limit(bytes_max, 1 / 4)
         began_s = time.monotonic()
-        answers = self._request(connection, positions, bytes_max=bytes_max, wait_ms=self._limits.wait_ms)
+        answers = self._request(connection, positions, bytes_max=bytes_max, wait_ms=self._settings.fetch_wait_max_ms)
         answered_s = time.monotonic()
         received = sum(len(data.records or b"") for _, data in answers)
         for position, data in answers:
@@ -402,7 +395,7 @@ class SourceReader:
             except KafkaError as error:
                 self._refuse(Refused(position, error.code))
         if received:
-            self._portion.took(received, answered_s - began_s - self._limits.wait_ms / 1000)
+            self._portion.took(received, answered_s - began_s - self._settings.fetch_wait_max_ms / 1000)
         self._pace.received(received)
 
     def _refusal(self, connection: Connection, position: Position, code: ErrorCode) -> Refused:
