@@ -45,7 +45,7 @@ from millstream.broker.extensions.mirrors.incoming.refresh import (
 )
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
 from millstream.broker.extensions.mirrors.source import SourceMetadata, ask_once, read_metadata
-from millstream.broker.extensions.mirrors.sync.context import MirrorRun
+from millstream.broker.extensions.mirrors.sync.context import MirrorRun, copies_of
 from millstream.broker.extensions.mirrors.sync.group_offsets import ONE_GROUP
 from millstream.broker.extensions.mirrors.sync.left_out import NEVER_COPIED, kinds_left_out
 from millstream.broker.extensions.mirrors.sync.registries import (
@@ -165,11 +165,10 @@ async def _keep_restored_records(mirrors: Mirrors, name: str, topics: Sequence[T
     """Raises KafkaError if a restored copy would lose records, because a copy deletes what its source has deleted."""
     image, names = mirrors.services.metadata.image, {topic.name for topic in topics}
     partitions = [
-        (topic.name, index)
-        for copy in image.mirror_topics.values()
-        if copy.state == MirrorState.PAUSED and copy.reason  # only a restore gives a reason for a pause
-        if (topic := image.topics_by_id.get(copy.topic_id)) is not None and topic.name in names
-        for index in range(len(topic.partitions))
+        (topic, index)
+        for topic, copy in copies_of(image, name).items()
+        if topic in names and copy.state == MirrorState.PAUSED and copy.reason  # only a restore gives a pause a reason
+        for index in range(len(image.topics_by_name[topic].partitions))
     ]
     if losses := await _checks(mirrors, name).planned_deletions(partitions):
         more = f" So may {len(losses) - NAMED_MAX} more partitions." if len(losses) > NAMED_MAX else ""
@@ -417,10 +416,7 @@ async def _copy_the_rest(mirrors: Mirrors, name: str) -> list[Skipped]:
         link.source.forget()
     run = MirrorRun(link.mirror, link.settings, mirrors.services, link.source, wanted, on_command=True)
     await copy_the_rest(run)
-    try:
-        await sync_schema_settings(run)
-    except FAILURES as error:
-        run.skip("schema settings", ALL, str(error))
+    await sync_schema_settings(run)
     return run.skipped
 
 

@@ -24,7 +24,7 @@ from millstream.broker.extensions.mirrors.incoming.partition_states import CREAT
 from millstream.broker.extensions.mirrors.incoming.resuming import resume_failed
 from millstream.broker.extensions.mirrors.source import ABSENT, SourceMetadata, connection_problem
 from millstream.broker.extensions.mirrors.sync.acls import sync_acls
-from millstream.broker.extensions.mirrors.sync.context import MirrorRun, is_another
+from millstream.broker.extensions.mirrors.sync.context import MirrorRun, copies_of, is_another
 from millstream.broker.extensions.mirrors.sync.groups import sync_group_offsets, sync_group_settings, sync_share_groups
 from millstream.broker.extensions.mirrors.sync.registries import FAILURES, sync_schemas
 from millstream.broker.extensions.mirrors.sync.remarks import name_first
@@ -132,18 +132,10 @@ class Refresher:
         self.skipped, self.problem = run.skipped, ""
         self.refreshed_ms = self._services.clock.now_ms()
 
-    def _following(self, image: MetadataImage, *, reason: str = "") -> dict[str, MirrorTopic]:
-        """The copies that still follow the source, by name. With `reason`: the copies that failed for that reason."""
-        return {
-            image.topics_by_id[topic.topic_id].name: topic
-            for topic in image.mirror_topics.values()
-            if topic.mirror == self._link.name
-            if (
-                (topic.state, topic.reason) == (MirrorState.FAILED, reason)
-                if reason
-                else topic.copies(StateKind.RECORDS)
-            )
-        }
+    def _following(self, image: MetadataImage) -> dict[str, MirrorTopic]:
+        """The copies that still follow the source, by name."""
+        copies = copies_of(image, self._link.name)
+        return {name: topic for name, topic in copies.items() if topic.copies(StateKind.RECORDS)}
 
     async def _find_deleted(self, metadata: SourceMetadata) -> None:
         """Fail the copies of topics that were deleted at the source, or deleted and created again.
@@ -158,7 +150,8 @@ class Refresher:
         self._absent = absent
         replaced = {
             name: topic
-            for name, topic in (following | self._following(image, reason=DELETED)).items()
+            for name, topic in copies_of(image, self._link.name).items()
+            if name in following or (topic.state, topic.reason) == (MirrorState.FAILED, DELETED)
             if name in metadata.topics and is_another(topic, metadata.topics[name])
         }
         await self._fail(replaced, CREATED_AGAIN)
@@ -191,9 +184,8 @@ def new_topics(
     mirror: str, wanted: Mapping[str, MetadataResponseTopic], image: MetadataImage
 ) -> dict[str, MetadataResponseTopic]:
     """The topics in `wanted` that this mirror does not copy yet."""
-    copied = {topic.topic_id for topic in image.mirror_topics.values() if topic.mirror == mirror}
-    known = image.topics_by_name
-    return {name: topic for name, topic in wanted.items() if name not in known or known[name].topic_id not in copied}
+    copies = copies_of(image, mirror)
+    return {name: topic for name, topic in wanted.items() if name not in copies}
 
 
 async def mirror_new_topics(

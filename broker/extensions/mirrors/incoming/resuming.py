@@ -24,7 +24,7 @@ from millstream.broker.client.offsets import list_offsets
 from millstream.broker.controller.mirrors import ResumeFailed
 from millstream.broker.extensions.mirrors.incoming.compacted_history import Side, have_same_history
 from millstream.broker.extensions.mirrors.incoming.partition_states import DELETED, Report
-from millstream.broker.extensions.mirrors.sync.context import MirrorRun, is_another
+from millstream.broker.extensions.mirrors.sync.context import MirrorRun, copies_of, is_another
 from millstream.broker.extensions.mirrors.sync.remarks import name_first
 from millstream.broker.extensions.mirrors.sync.steps import on_both
 from millstream.broker.metadata import NO_LEADER, MirrorState
@@ -69,11 +69,8 @@ def failed_partitions(run: MirrorRun) -> list[TopicPartition]:
 
     Other partitions are left out, because ListOffsets would wait for them until a timeout and then fail for all."""
     image, found = run.image, []
-    for mirrored in image.mirror_topics.values():
-        topic = image.topics_by_id.get(mirrored.topic_id)
-        if topic is None or mirrored.mirror != run.mirror.name:
-            continue
-        source = run.source_topics.get(topic.name)
+    for name, mirrored in copies_of(image, run.mirror.name).items():
+        topic, source = image.topics_by_name[name], run.source_topics.get(name)
         if source is not None and not is_another(mirrored, source):
             led_there = {each.partition_index for each in source.partitions if each.leader_id >= 0}
             led_here = [each.partition for each in topic.partitions if each.leader != NO_LEADER]
@@ -89,10 +86,9 @@ def _absent_before(run: MirrorRun) -> frozenset[str]:
     """The topics whose copies failed because the source did not list them, and that are back with the same topic id."""
     return frozenset(
         name
-        for name, found in run.source_topics.items()
-        if name in run.image.topics_by_name and any(found.topic_id)
-        for mirrored in [run.image.mirror_topics.get(run.image.topics_by_name[name].topic_id)]
-        if mirrored is not None and mirrored.reason == DELETED and mirrored.source_topic_id == found.topic_id
+        for name, mirrored in copies_of(run.image, run.mirror.name).items()
+        if (found := run.source_topics.get(name)) is not None and any(found.topic_id)
+        if mirrored.reason == DELETED and mirrored.source_topic_id == found.topic_id
     )
 
 

@@ -26,6 +26,7 @@ import logging
 import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator
+from contextlib import closing
 from functools import partial
 
 from millstream.broker.client.client import Client
@@ -293,12 +294,9 @@ class Outgoing:
             progress=self._backlog.progress,
             former=self._former,
         )
-        try:
+        with closing(own), closing(target):
             if self._may_send_to(target):
                 self._session.run(self._refreshed, self._groups.offer)
-        finally:
-            own.close()
-            target.close()
 
     def _may_send_to(self, target: Client) -> bool:
         """False if the target has answered for the first time, and the mirror restarts with its id."""
@@ -342,8 +340,7 @@ async def sync_now(
         skipped.append(Skipped(kind, what, why))
 
     def sync() -> dict[TopicPartition, int]:
-        own, target = own_client(services, CLIENT_ID), Client(settings.bootstrap)
-        try:
+        with closing(own_client(services, CLIENT_ID)) as own, closing(Client(settings.bootstrap)) as target:
             table = {} if settings.mirror_merge else read_current_table(target, name, image)
             # Use the high watermarks, because acknowledged records behind an open transaction must be copied, too.
             ends = list_offsets(own, partitions, LATEST)
@@ -353,9 +350,6 @@ async def sync_now(
                 copy_topic_settings(settings, describe_topics_configs(own, topics), skip, target)
                 copy_all_but_topics(settings, topics, table, skip, own, target)
             return {one: found.offset for one, found in ends.items()}
-        finally:
-            own.close()
-            target.close()
 
     ends = await in_daemon_thread(sync)
     return skipped, ends

@@ -106,7 +106,7 @@ def _delete(own: Client, acls: Sequence[Acl]) -> None:
 
 def _report_leftovers(run: MirrorRun, acls: Sequence[Acl]) -> None:
     """Report ACLs that the source lacks. Those that allow access to a copied topic come first."""
-    topics = {run.name_of(topic) for topic in run.topics(StateKind.ACLS)}
+    topics = set(run.topics(StateKind.ACLS))
     names = [f"of {acl}" for acl in sorted(acls, key=lambda acl: (not _admits(acl, topics), acl))]
     if rest := names[LEFTOVERS_NAMED_MAX - 1 :]:
         names[LEFTOVERS_NAMED_MAX - 1 :] = [name_first(rest, "ACLs")]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from millstream.broker.client.mirrors import Skipped
@@ -30,32 +30,34 @@ class MirrorRun:
     def image(self) -> MetadataImage:
         return self.services.metadata.image
 
-    def topics(self, kind: StateKind) -> list[MirrorTopic]:
-        """This mirror's topics for which the refresh copies `kind`."""
-        return [topic for topic in self.all_topics() if topic.copies(kind, on_command=self.on_command)]
+    def topics(self, kind: StateKind) -> list[str]:
+        """The names of this mirror's copies for which the refresh copies `kind`."""
+        copies = copies_of(self.image, self.mirror.name)
+        return [name for name, copy in copies.items() if copy.copies(kind, on_command=self.on_command)]
 
-    def all_topics(self) -> list[MirrorTopic]:
-        image = self.image
-        return [
-            topic
-            for topic in image.mirror_topics.values()
-            if topic.mirror == self.mirror.name and topic.topic_id in image.topics_by_id
-        ]
+    def source_names(self, kind: StateKind | None = None) -> set[str]:
+        """The names that `topics` have at the source. Without `kind`, those of all copies."""
+        names = copies_of(self.image, self.mirror.name) if kind is None else self.topics(kind)
+        return set(map(self.settings.source_name, names))
 
     def promoted_names(self) -> set[str]:
         """The topics that this mirror has promoted, including those that were deleted since."""
-        names = {self.name_of(topic) for topic in self.all_topics() if MirrorState(topic.state).is_promoted}
+        copies = copies_of(self.image, self.mirror.name)
+        names = {name for name, copy in copies.items() if MirrorState(copy.state).is_promoted}
         return names | self.image.mirrors.get(self.mirror.name, self.mirror).deleted_topics
-
-    def source_names(self, topics: Iterable[MirrorTopic]) -> set[str]:
-        return {self.settings.source_name(self.name_of(topic)) for topic in topics}
-
-    def name_of(self, topic: MirrorTopic) -> str:
-        return self.image.topics_by_id[topic.topic_id].name
 
     def skip(self, kind: str, name: str, why: str) -> None:
         """Record that something was not copied, and why. The status lists these for the last refresh."""
         self.skipped.append(Skipped(kind, name, why))
+
+
+def copies_of(image: MetadataImage, mirror: str) -> dict[str, MirrorTopic]:
+    """The topics of an incoming mirror in all states, by their names in this cluster."""
+    return {
+        image.topics_by_id[topic_id].name: copy
+        for topic_id, copy in image.mirror_topics.items()
+        if copy.mirror == mirror and topic_id in image.topics_by_id
+    }
 
 
 def is_another(mirrored: MirrorTopic, found: MetadataResponseTopic) -> bool:

@@ -16,6 +16,7 @@ from millstream.broker.client.errors import ignoring
 from millstream.broker.client.groups import list_groups
 from millstream.broker.client.offsets import HAS_MEMBERS, CommittedOffset, commit_each, committed_in_full, list_offsets
 from millstream.broker.client.share_groups import SharePosition, set_start_offsets, share_offsets, share_positions
+from millstream.broker.extensions.mirrors.sync.remarks import Skip
 from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
@@ -53,7 +54,7 @@ class GroupCopier:
     partition has reached an offset."""
 
     settings: MirrorSettings
-    skip: Callable[[str, str, str], None]
+    skip: Skip
     topics: set[str]
     translate: Callable[[TopicPartition, int], int | None] = _same
     was_cut: Callable[[TopicPartition, int], bool] = _never

@@ -13,18 +13,18 @@ from millstream.protocol import TopicPartition
 
 
 async def sync_group_offsets(run: MirrorRun) -> None:
-    if topics := run.source_names(run.topics(StateKind.OFFSETS)):
+    if topics := run.source_names(StateKind.OFFSETS):
         await on_both(run, GroupCopier(run.settings, run.skip, topics, was_cut=partial(_was_cut, run)).copy_groups)
 
 
 async def sync_group_settings(run: MirrorRun) -> None:
-    if topics := run.source_names(run.topics(StateKind.SETTINGS)):
+    if topics := run.source_names(StateKind.SETTINGS):
         await on_both(run, partial(copy_group_settings, run.settings, topics, run.skip, promoted=run.promoted_names()))
 
 
 async def sync_share_groups(run: MirrorRun) -> None:
     """Copy the start offsets of share groups, and report records after them that a group has already finished."""
-    if topics := run.source_names(run.topics(StateKind.JOBS)):
+    if topics := run.source_names(StateKind.JOBS):
         await on_both(
             run, GroupCopier(run.settings, run.skip, topics, was_cut=partial(_was_cut, run)).copy_share_groups
         )

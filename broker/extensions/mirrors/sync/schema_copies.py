@@ -23,6 +23,7 @@ from urllib.parse import quote
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, check
 from millstream.broker.client.registry import RegistryClient, RegistryRefused, read_answer
+from millstream.broker.extensions.mirrors.sync.remarks import Skip
 from millstream.broker.metadata import SCHEMAS
 from millstream.broker.operations.mirror_settings import NO_REGISTRY, MirrorSettings
 from millstream.broker.security.client_config import tls_context
@@ -48,8 +49,6 @@ EVERY_CONTEXT = "%3A*%3A"
 # Subject and version.
 Version = tuple[str, int]
 Schema = Mapping[str, Any]
-# Gets the kind, the name and the reason of what is not copied.
-Skip = Callable[[str, str, str], None]
 SubjectName = Callable[[str], str | None]
 
 
@@ -95,6 +94,12 @@ class OtherRegistry(RegistryClient):
             tls=tls_context(settings.texts),
             login=settings.schema_registry_basic_auth_user_info,
         )
+
+
+def registries_of(settings: MirrorSettings, own: Client) -> tuple[Registry, Registry]:
+    """The registry from which a mirror copies schemas, and the one that gets them. `own` is its cluster."""
+    here, there = OwnRegistry(own), OtherRegistry(settings)
+    return (here, there) if settings.mirror_direction == "out" else (there, here)
 
 
 def cluster_of(registry: Registry) -> str:

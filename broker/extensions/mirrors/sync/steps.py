@@ -7,6 +7,7 @@ requests as the command line.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 from typing import TypeVar
 
@@ -25,22 +26,19 @@ async def on_both(run: MirrorRun, work: Callable[[Client, Client], T]) -> T:
     """Run blocking code with a client of the source and one of this cluster. Raises ClientError or KafkaError."""
 
     def call(source: Client) -> T:
-        own = own_client(run.services, CLIENT_ID)
-        try:
+        with closing(own_client(run.services, CLIENT_ID)) as own:
             return work(source, own)
-        finally:
-            own.close()
 
     return await run.source.ask(call)
 
 
 async def sync_cluster_settings(run: MirrorRun) -> None:
     """Report differences in cluster-wide settings and numbers of replicas. Nothing is copied."""
-    if topics := run.source_names(run.topics(StateKind.SETTINGS)):
+    if topics := run.source_names(StateKind.SETTINGS):
         await on_both(run, partial(name_fewer_replicas, run.settings, topics, run.skip))
         await on_both(run, partial(name_cluster_differences, run.skip))
 
 
 async def sync_unselected_state(run: MirrorRun) -> None:
     """Report what the settings of the mirror leave out. Nothing is copied."""
-    await on_both(run, partial(name_left_out, run.settings, run.source_names(run.all_topics()), run.skip))
+    await on_both(run, partial(name_left_out, run.settings, run.source_names(), run.skip))

@@ -46,13 +46,11 @@ async def sync_partitions(run: MirrorRun) -> None:
     """Add partitions to each copy that has fewer than its source topic.
 
     The leaders of the new partitions then copy their records from the first offset on."""
-    image = run.image
     missing = {}
-    for topic in run.topics(StateKind.SETTINGS):
-        mirrored = image.topics_by_id[topic.topic_id]
-        found = run.source_topics.get(mirrored.name)
-        if found is not None and len(found.partitions) > len(mirrored.partitions):
-            missing[mirrored.name] = len(found.partitions)
+    for name in run.topics(StateKind.SETTINGS):
+        found = run.source_topics.get(name)
+        if found is not None and len(found.partitions) > len(run.image.topics_by_name[name].partitions):
+            missing[name] = len(found.partitions)
     if missing:
         await on_both(run, partial(_add_partitions, run, missing))
 
@@ -67,7 +65,7 @@ def _add_partitions(run: MirrorRun, missing: Mapping[str, int], source: Client, 
 
 async def sync_topic_settings(run: MirrorRun) -> None:
     """Give the copies the settings that are in effect at the source."""
-    if names := [run.name_of(topic) for topic in run.topics(StateKind.SETTINGS)]:
+    if names := run.topics(StateKind.SETTINGS):
         await on_both(run, partial(_copy_settings, run, names))
 
 

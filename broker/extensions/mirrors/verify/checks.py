@@ -18,7 +18,7 @@ from millstream.broker.extensions.mirrors.incoming.link import require_same_clus
 from millstream.broker.extensions.mirrors.incoming.origins import sent_to
 from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.source import ask_once, read_metadata
-from millstream.broker.extensions.mirrors.sync.context import MirrorRun
+from millstream.broker.extensions.mirrors.sync.context import MirrorRun, copies_of
 from millstream.broker.extensions.mirrors.sync.steps import on_both
 from millstream.broker.extensions.mirrors.verify.comparison import Report, Verifier
 from millstream.broker.extensions.mirrors.verify.deletions import planned_deletions
@@ -123,9 +123,8 @@ def promoted(image: MetadataImage, mirror: str, matches: Callable[[str], bool]) 
 
     A partition that was added after the promotion has 0."""
     return {
-        (topic.name, index): max(0, mirrored.partition(index).end_offset)
-        for mirrored in image.mirror_topics.values()
-        if mirrored.mirror == mirror and mirrored.is_writable
-        if (topic := image.topics_by_id.get(mirrored.topic_id)) is not None and matches(topic.name)
-        for index in range(len(topic.partitions))
+        (name, index): max(0, mirrored.partition(index).end_offset)
+        for name, mirrored in copies_of(image, mirror).items()
+        if mirrored.is_writable and matches(name)
+        for index in range(len(image.topics_by_name[name].partitions))
     }

@@ -11,7 +11,14 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.mirrors import MirrorStatus, describe_mirrors, mirrored_topics, promoted_ends, sent_topics
+from millstream.broker.client.mirrors import (
+    MirrorStatus,
+    describe_mirror,
+    describe_mirrors,
+    mirrored_topics,
+    promoted_ends,
+    sent_topics,
+)
 from millstream.broker.tools.cli.mirrors.create import connection_settings
 from millstream.broker.tools.cli.mirrors.options import (
     BootstrapServer,
@@ -71,7 +78,7 @@ def verify(
     from millstream.broker.text.patterns import name_matcher
 
     with connected(bootstrap_server, command_config=cluster_config) as own:
-        [status] = describe_mirrors(own, name)
+        status = describe_mirror(own, name)
         if parse_settings(_without_login(status)).mirror_merge:
             raise ClientError(
                 f"{name} merges its records with those of other sites, so the two clusters are not meant to be equal. "
@@ -104,7 +111,7 @@ def _compare(
     own: Client,
     other: Client,
 ) -> Report:
-    from millstream.broker.extensions.mirrors.sync.schema_copies import OtherRegistry, OwnRegistry
+    from millstream.broker.extensions.mirrors.sync.schema_copies import registries_of
     from millstream.broker.extensions.mirrors.verify.comparison import Verifier
 
     try:
@@ -113,8 +120,7 @@ def _compare(
         raise ClientError(f"the other cluster cannot be read from here: {error}") from None
     if status.source_cluster_id and cluster_id != status.source_cluster_id:
         raise ClientError(f"from here, {status.bootstrap_servers} leads to another cluster than for the nodes")
-    step = -1 if settings.mirror_direction == "out" else 1
-    source, target = (other, own)[::step]
+    source, target = (own, other) if settings.mirror_direction == "out" else (other, own)
     names = [name for name in _originals(status, settings, source, target) if matches(settings.target_name(name))]
     if not names:
         raise ClientError("no topic of the source matches, so there is nothing to compare")
@@ -122,12 +128,7 @@ def _compare(
     verifier = Verifier(status.name, settings, names, promoted, source, target)
     with progress_bar("Comparing partitions", total=None) as advance:
         verifier.check_records(sample, advance)
-    if not settings.schema_registry_url:
-        verifier.check_the_rest(None)
-    elif step < 0:
-        verifier.check_the_rest((OwnRegistry(own), OtherRegistry(settings)))
-    else:
-        verifier.check_the_rest((OtherRegistry(settings), OwnRegistry(own)))
+    verifier.check_the_rest(registries_of(settings, own) if settings.schema_registry_url else None)
     return verifier.report
 
 
@@ -137,20 +138,14 @@ def _originals(status: MirrorStatus, settings: MirrorSettings, source: Client, t
     Topics that another mirror has brought to the source are left out if this mirror does not pass them on."""
     copies, target_id = mirrored_topics(source) or {}, target.metadata([]).cluster_id
     if settings.mirror_direction == "out":
-        left_out = set(copies)
+        left_out, copied = set(copies), set()
     else:
         left_out = {name for name, origin in copies.items() if origin == target_id}
         left_out |= sent_topics(describe_mirrors(target), status.source_cluster_id)
-        left_out -= {settings.source_name(topic.name) for topic in status.topics}
+        # A topic with a copy counts, even if the source does not show it any more.
+        copied = {settings.source_name(topic.name) for topic in status.topics}
     names = [topic.name or "" for topic in source.retry(lambda: source.metadata(None)).topics if not topic.is_internal]
-    found = {name for name in names if settings.includes_topic(name)} - left_out
-    return sorted(found | _copied_from(status, settings))
-
-
-def _copied_from(status: MirrorStatus, settings: MirrorSettings) -> set[str]:
-    """The source's names of all mirrored topics, also of those that the source does not show any more."""
-    is_incoming = settings.mirror_direction == "in"
-    return {settings.source_name(topic.name) for topic in status.topics if is_incoming}
+    return sorted((set(filter(settings.includes_topic, names)) - left_out) | copied)
 
 
 def _show(report: Report, what: str) -> None:
