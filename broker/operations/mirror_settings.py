@@ -31,6 +31,7 @@ from millstream.broker.config.listeners import SECURITY_PROTOCOLS
 from millstream.broker.security.client_config import client_security
 from millstream.broker.text.patterns import name_matcher
 from millstream.broker.text.topic_names import SCHEMAS, topic_name_problem
+from millstream.protocol import TopicPartition
 from millstream.protocol.config_numbers import ConfigType
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import Compression
@@ -221,6 +222,12 @@ class MirrorSettings:
     def source_name(self, target: str) -> str:
         """The name at the source of the topic whose copy is called `target`."""
         return target.removeprefix(self.mirror_topic_prefix)
+
+    def at_target(self, partition: TopicPartition) -> TopicPartition:
+        return self.target_name(partition[0]), partition[1]
+
+    def at_source(self, partition: TopicPartition) -> TopicPartition:
+        return self.source_name(partition[0]), partition[1]
 
 
 DEFINITIONS: Mapping[str, Definition] = definitions_of(MirrorSettings)

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple, TypeVar
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import PartitionStatus, TopicStatus
-from millstream.broker.client.offsets import FoundOffset, list_offsets
+from millstream.broker.client.offsets import end_offsets
 from millstream.broker.extensions.mirrors.incoming.link import Link, require_same_cluster
-from millstream.broker.extensions.mirrors.source import ask_once, read_metadata
+from millstream.broker.extensions.mirrors.source import SourceMetadata, ask_once, read_metadata
 from millstream.broker.metadata import MetadataImage, MirrorState
 from millstream.protocol import TopicPartition
 from millstream.protocol.errors import KafkaError
-from millstream.protocol.messages.list_offsets import LATEST
+
+T = TypeVar("T")
 
 
 class Missing(NamedTuple):
@@ -25,7 +26,7 @@ class Missing(NamedTuple):
     failed: list[str]
     behind: list[str]
     has_new_partitions: bool
-    ends: Mapping[TopicPartition, FoundOffset]
+    ends: Mapping[TopicPartition, int]
 
 
 async def find_missing(link: Link, topics: Sequence[TopicStatus]) -> Missing:
@@ -34,22 +35,16 @@ async def find_missing(link: Link, topics: Sequence[TopicStatus]) -> Missing:
         (topic.name, partition.partition): (topic, partition) for topic in topics for partition in topic.partitions
     }
 
-    def read_ends(client: Client) -> dict[TopicPartition, FoundOffset]:
-        metadata = read_metadata(client, link.settings, [topic.name for topic in topics])
-        require_same_cluster(link.mirror, metadata)
+    def read_ends(client: Client, metadata: SourceMetadata) -> dict[TopicPartition, int]:
         found = {(name, each.partition_index) for name, topic in metadata.topics.items() for each in topic.partitions}
-        names = sorted(found | mirrored_partitions.keys())
-        named = {(link.settings.source_name(name), index): (name, index) for name, index in names}
-        return {named[one]: offset for one, offset in list_offsets(client, named, LATEST).items()}
+        named = {link.settings.at_source(one): one for one in sorted(found | mirrored_partitions.keys())}
+        return {named[one]: end for one, end in end_offsets(client, named).items()}
 
-    try:
-        ends = await ask_once(link.name, link.settings, read_ends)
-    except KafkaError as error:
-        raise without_source(link.name, error) from None
+    ends = await ask_source(link, [topic.name for topic in topics], read_ends)
     missing = Missing([], [], has_new_partitions=len(ends) > len(mirrored_partitions), ends=ends)
-    for one, found in ends.items():
+    for one, end in ends.items():
         topic, mirrored = mirrored_partitions.get(one, (None, None))
-        if why := why_incomplete("{}-{}".format(*one), topic, mirrored, source_end=found.offset):
+        if why := why_incomplete("{}-{}".format(*one), topic, mirrored, source_end=end):
             has_failed = mirrored is not None and mirrored.state == MirrorState.FAILED.name
             (missing.failed if has_failed else missing.behind).append(why)
     return missing
@@ -58,7 +53,7 @@ async def find_missing(link: Link, topics: Sequence[TopicStatus]) -> Missing:
 async def still_growing(link: Link, topics: Sequence[TopicStatus], before: Missing) -> list[str]:
     """The partitions that the source has written to since `before`. Raises KafkaError if it does not answer."""
     ends = (await find_missing(link, topics)).ends
-    growing = [one for one, end in ends.items() if one not in before.ends or end.offset != before.ends[one].offset]
+    growing = [one for one, end in ends.items() if end != before.ends.get(one)]
     return ["{}-{} still gets records at the source".format(*one) for one in growing]
 
 
@@ -88,9 +83,21 @@ def known_losses(topics: Sequence[TopicStatus]) -> list[str]:
     return found
 
 
-def without_source(mirror: str, error: KafkaError) -> KafkaError:
-    advice = f"To write to the copies without the source: millstream mirrors failover {mirror}"
-    return KafkaError(error.code, f"{error.message}. {advice}")
+async def ask_source(link: Link, topics: list[str] | None, work: Callable[[Client, SourceMetadata], T]) -> T:
+    """Run `work` with a new client of the source, and its metadata of `topics` or of all topics.
+
+    Raises KafkaError if the source does not answer, or is another cluster by now."""
+
+    def call(client: Client) -> T:
+        metadata = read_metadata(client, link.settings, topics)
+        require_same_cluster(link.mirror, metadata)
+        return work(client, metadata)
+
+    try:
+        return await ask_once(link.name, link.settings, call)
+    except KafkaError as error:
+        advice = f"To write to the copies without the source: millstream mirrors failover {link.name}"
+        raise KafkaError(error.code, f"{error.message}. {advice}") from None
 
 
 def not_sent(topics: Sequence[TopicStatus], ends: Mapping[TopicPartition, int]) -> list[str]:

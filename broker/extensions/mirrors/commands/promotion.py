@@ -6,7 +6,6 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 
-from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import (
     ESSENTIALS,
     NOT_CHECKED,
@@ -21,13 +20,13 @@ from millstream.broker.controller.mirrors import (
 )
 from millstream.broker.extensions.mirrors.commands.completeness import (
     Missing,
+    ask_source,
     at_risk,
     final_end,
     find_missing,
     known_losses,
     not_sent,
     still_growing,
-    without_source,
 )
 from millstream.broker.extensions.mirrors.commands.producer_pauses import read_rhythms
 from millstream.broker.extensions.mirrors.commands.status import describe_one
@@ -44,7 +43,7 @@ from millstream.broker.extensions.mirrors.incoming.refresh import (
     wanted_topics,
 )
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
-from millstream.broker.extensions.mirrors.source import SourceMetadata, ask_once, read_metadata
+from millstream.broker.extensions.mirrors.source import ask_once
 from millstream.broker.extensions.mirrors.sync.context import MirrorRun, copies_of
 from millstream.broker.extensions.mirrors.sync.group_offsets import ONE_GROUP
 from millstream.broker.extensions.mirrors.sync.left_out import NEVER_COPIED, kinds_left_out
@@ -252,7 +251,7 @@ async def _expect_slow_producers(mirrors: Mirrors, name: str, missing: Missing, 
 
     Topics whose producers write too rarely to wait for get a warning in `outcome.messages`."""
     settings, began_s = mirrors.link(name).settings, time.monotonic()
-    partitions = [(settings.source_name(topic), index) for topic, index in missing.ends]
+    partitions = list(map(settings.at_source, missing.ends))
     try:
         rhythms = await ask_once(name, settings, lambda client: read_rhythms(client, partitions))
     except KafkaError as error:
@@ -319,16 +318,7 @@ async def _mirror_new_topics(
 
     Raises KafkaError if the source does not answer."""
     link = mirrors.link(name)
-
-    def read(client: Client) -> SourceMetadata:
-        metadata = read_metadata(client, link.settings)
-        require_same_cluster(link.mirror, metadata)
-        return metadata
-
-    try:
-        metadata = await ask_once(name, link.settings, read)
-    except KafkaError as error:
-        raise without_source(name, error) from None
+    metadata = await ask_source(link, None, lambda _, found: found)
     image = mirrors.services.metadata.image
     new = new_topics(name, wanted_topics(link.settings, metadata), image)
     new = {target: topic for target, topic in new.items() if matches(target)}

@@ -19,8 +19,8 @@ from collections.abc import Collection, Sequence
 from functools import partial
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.comparing import Log, end_alike
-from millstream.broker.client.offsets import list_offsets
+from millstream.broker.client.comparing import end_alike
+from millstream.broker.client.offsets import end_offsets
 from millstream.broker.controller.mirrors import ResumeFailed
 from millstream.broker.extensions.mirrors.incoming.compacted_history import Side, have_same_history
 from millstream.broker.extensions.mirrors.incoming.partition_states import DELETED, Report
@@ -30,7 +30,6 @@ from millstream.broker.extensions.mirrors.sync.steps import on_both
 from millstream.broker.metadata import NO_LEADER, MirrorState
 from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import TopicPartition
-from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
 logger = logging.getLogger(__name__)
 
@@ -110,15 +109,14 @@ class _Comparison:
         """The partitions that have the same history on both sides, or no records."""
         records_until_s = time.monotonic() + RECORDS_S_MAX
         equal = []
-        for one, found in list_offsets(own, partitions, LATEST).items():
-            end, there = found.offset, (self._settings.source_name(one[0]), one[1])
-            if not end or end_alike(Log(own, one), Log(source, there), end):
+        for one, end in end_offsets(own, partitions).items():
+            original, copy = Side(source, self._settings.at_source(one)), Side(own, one)
+            if not end or end_alike(copy, original, end):
                 equal.append(one)
-            elif one[0] in self._absent_before and list_offsets(source, [there], EARLIEST)[there].offset >= end:
+            elif one[0] in self._absent_before and original.start() >= end:
                 equal.append(one)  # the source has deleted everything that was copied
             elif one[0] in self._compacted and time.monotonic() < records_until_s:
-                original = Side(source, there)
-                if have_same_history(original, Side(own, one), end):
+                if have_same_history(original, copy, end):
                     equal.append(one)
                 elif original.end() >= end:
                     self.unproven.append(one)

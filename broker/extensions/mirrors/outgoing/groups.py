@@ -140,10 +140,7 @@ class Translator:
             return None if offsets is None else offsets.translate(offset)
         before, after = around
         translated, is_exact = before.target + before.records, False
-        here, there = (
-            Log(self._own, partition),
-            Log(self._target, (self._settings.target_name(partition[0]), partition[1])),
-        )
+        here, there = Log(self._own, partition), Log(self._target, self._settings.at_target(partition))
         with ignoring(ErrorCode.OFFSET_OUT_OF_RANGE):
             translated, is_exact = _follow(
                 here, before.source + before.records, offset, there, translated, after.target

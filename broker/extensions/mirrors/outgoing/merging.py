@@ -147,7 +147,7 @@ class MergingRounds(Rounds):
             self._refuse(one, KafkaError(ErrorCode.INVALID_REQUEST, f"{why} from one of the two mirrors"))
             return None
         if found is not None and len(found.batches) > 1:
-            destination = partial(self._destination, self._at_target(one))
+            destination = partial(self._destination, self._settings.at_target(one))
             found.batches = combined(found.batches, destination, self._form, self._batch_bytes_max(sent))
         return found
 
@@ -174,8 +174,8 @@ class MergingRounds(Rounds):
     ) -> dict[TopicPartition, int]:
         began_s = time.monotonic()
         offsets = super()._write(partitions, batches, extra_wait_s)
-        for (topic, index), error in self._torn.items():
-            one = (self._settings.source_name(topic), index)
+        for there, error in self._torn.items():
+            one = self._settings.at_source(there)
             if one in self._refusals and self._refusals[one].retry_at_s > began_s:
                 self._refuse(one, error, aborted_after_s=time.monotonic() - began_s)
         if self._torn:

@@ -28,12 +28,11 @@ import msgspec
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.mirrors import TABLE_TOPIC
-from millstream.broker.client.offsets import list_offsets
+from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.extensions.mirrors.outgoing.records import Run
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log import uuid_text
 from millstream.protocol import TopicPartition
-from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import Record
 
 RUNS_MAX = 2000
@@ -177,9 +176,8 @@ def read_entries(records: Iterable[Record]) -> dict[tuple[str, str, int], Partit
 
 def read_table(target: Client, name: str) -> dict[tuple[str, str, int], PartitionOffsets]:
     """The table of a mirror, by topic, topic id and partition. Raises ClientError if it does not exist."""
-    partition = (TABLE_TOPIC.format(name), 0)
-    first, end = (list_offsets(target, [partition], which)[partition].offset for which in (EARLIEST, LATEST))
-    progress = Progress({partition: first}, {partition: end}, read_committed=True)
+    table = [(TABLE_TOPIC.format(name), 0)]
+    progress = Progress(first_offsets(target, table), end_offsets(target, table), read_committed=True)
     return read_entries(record for _, records in consume(target, progress) for record in records)
 
 

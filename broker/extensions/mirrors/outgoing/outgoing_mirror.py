@@ -33,7 +33,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import STALLED, MirrorStatus, PartitionStatus, SentEnds, Skipped, TopicStatus
-from millstream.broker.client.offsets import list_offsets
+from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.transactional_producer import BatchRefused
 from millstream.broker.config import MIN_ISR
 from millstream.broker.controller.mirrors import Change, settings_checksum
@@ -61,7 +61,6 @@ from millstream.broker.operations.mirror_settings import CLIENT_ID, STALLED_AFTE
 from millstream.broker.platform.cores import run_on_any_core
 from millstream.broker.platform.outside_threads import OutsideThreads
 from millstream.protocol import KafkaError, ProtocolError, TopicPartition
-from millstream.protocol.messages.list_offsets import LATEST
 
 logger = logging.getLogger(__name__)
 
@@ -343,13 +342,13 @@ async def sync_now(
         with closing(own_client(services, CLIENT_ID)) as own, closing(Client(settings.bootstrap)) as target:
             table = {} if settings.mirror_merge else read_current_table(target, name, image)
             # Use the high watermarks, because acknowledged records behind an open transaction must be copied, too.
-            ends = list_offsets(own, partitions, LATEST)
+            ends = end_offsets(own, partitions)
             if not settings.mirror_merge:
                 send_schemas(name, settings, image, own, skip)
                 topics = sorted({one[0] for one in partitions} - left_alone)
                 copy_topic_settings(settings, describe_topics_configs(own, topics), skip, target)
                 copy_all_but_topics(settings, topics, table, skip, own, target)
-            return {one: found.offset for one, found in ends.items()}
+            return ends
 
     ends = await in_daemon_thread(sync)
     return skipped, ends

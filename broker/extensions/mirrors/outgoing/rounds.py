@@ -28,9 +28,9 @@ from functools import partial
 from typing import NoReturn
 
 from millstream.broker.client.client import Client
+from millstream.broker.client.comparing import Log
 from millstream.broker.client.consumer import FETCH_BYTES, fetch
 from millstream.broker.client.errors import ClientError, TimedOut
-from millstream.broker.client.offsets import list_offsets
 from millstream.broker.client.producer import TOO_LARGE
 from millstream.broker.client.sites import SITE_HEADER
 from millstream.broker.client.transactional_producer import (
@@ -56,7 +56,6 @@ from millstream.broker.extensions.mirrors.transfer_sizes import GOAL_S, MirrorMe
 from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError, TopicIdPartition, TopicPartition
 from millstream.protocol.messages.fetch import PartitionData
-from millstream.protocol.messages.list_offsets import EARLIEST
 from millstream.protocol.records import Compression, Record
 
 logger = logging.getLogger(__name__)
@@ -345,7 +344,7 @@ class Rounds:
 
     def _skip_deleted(self, partition: TopicPartition, sent: SentPartition) -> None:
         """Skip to the local log start offset, because records were deleted here before they were copied."""
-        first = list_offsets(self._own, [partition], EARLIEST)[partition].offset
+        first = Log(self._own, partition).start()
         if first <= sent.position:
             self._stop(partition, sent)
             return
@@ -392,7 +391,7 @@ class Rounds:
             return {}
         extra_wait_s = self._extra_wait_s(self._large(batches))
         # Add the table's partition to the transaction first. If that fails, no records are written only to be aborted.
-        firsts = [self._destinations(self._at_target(one), found[0]) for one, found in batches.items()]
+        firsts = [self._destinations(self._settings.at_target(one), found[0]) for one, found in batches.items()]
         self._require_table(self._producer.add({self._table_partition}.union(*firsts), self._table_partition))
         began_s = time.monotonic()
         written: dict[TopicPartition, list[OutgoingBatch]] = {}
@@ -455,7 +454,7 @@ class Rounds:
         whys = {one: f"a record of {size} bytes was not written: {error}" for one, size in self._large(batches).items()}
         if not whys and isinstance(error, WriteTimedOut):
             silent = set(error.partitions)
-            whys = {one: str(error) for one in batches if self._at_target(one) in silent}
+            whys = {one: str(error) for one in batches if self._settings.at_target(one) in silent}
         for one, why in whys.items():
             if one not in self._refusals or self._refusals[one].retry_at_s <= time.monotonic():
                 self._refuse(one, KafkaError(ErrorCode.REQUEST_TIMED_OUT, why), aborted_after_s=took_s)
@@ -467,7 +466,7 @@ class Rounds:
         extra_wait_s: float,
     ) -> dict[TopicPartition, int]:
         """Write one batch to each partition. Returns the target's base offset for each batch that was accepted."""
-        here = {self._at_target(one): one for one in batches}
+        here = {self._settings.at_target(one): one for one in batches}
         began_s = time.monotonic()
         try:
             written = self._produce({there: batches[one] for there, one in here.items()}, extra_wait_s)
@@ -495,9 +494,6 @@ class Rounds:
             if isinstance(known, PartitionOffsets) and offset < known.target_end:
                 self._begin_again(here[there], known)
         return {here[there]: offset for there, offset in written.offsets.items()}
-
-    def _at_target(self, partition: TopicPartition) -> TopicPartition:
-        return self._settings.target_name(partition[0]), partition[1]
 
     def _destinations(self, there: TopicPartition, batch: OutgoingBatch) -> set[TopicPartition]:
         """The partitions that `_produce` writes this batch to."""

@@ -15,7 +15,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.mirrors import TABLE_TOPIC, Skipped
-from millstream.broker.client.offsets import list_offsets
+from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.extensions.mirrors.outgoing.offsets import Entry, PartitionOffsets, read_table
 from millstream.broker.extensions.mirrors.outgoing.progress import Progress
 from millstream.broker.extensions.mirrors.outgoing.records import Run
@@ -35,7 +35,6 @@ from millstream.broker.metadata import NO_LEADER, MetadataImage, TopicImage, is_
 from millstream.broker.metadata_log import uuid_text
 from millstream.broker.operations.mirror_settings import PREFIX, MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
-from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
 # The settings of the topic with the offset table. Its batches have up to 64 KB, which the target's default might
 # refuse.
@@ -234,11 +233,11 @@ class OutgoingSession:
                 del refusals[one]
         table = {one: self._table.get((name, topic_id, one[1])) for one in new}
         known = {one: offsets for one, offsets in table.items() if offsets is not None and offsets.target_end}
-        ends = list_offsets(self._target, list(map(self._at_target, known)), LATEST)
+        ends = end_offsets(self._target, map(self._settings.at_target, known))
         # Checksums cannot be compared in a compacted topic, because compaction rewrites batches.
         can_compare = "compact" not in (configs[POLICY].value or "")
         for one, offsets in known.items():
-            end = ends[self._at_target(one)].offset
+            end = ends[self._settings.at_target(one)]
             if end < offsets.target_end:
                 why = f"the target ends at offset {end}, and had records up to {offsets.target_end}"
                 skip("partition", "{}-{}".format(*one), f"{why}. To copy it again, delete the topic there")
@@ -247,7 +246,7 @@ class OutgoingSession:
                 checksum = offsets.checksum if can_compare else -1
                 self.partitions[one] = SentPartition(offsets, offsets.next_offset, offsets.leader_epoch, checksum)
         missing = [one for one in new if one not in known]
-        firsts = list_offsets(self._own, missing, EARLIEST)
+        firsts = first_offsets(self._own, missing)
 
         def was_removed(log: Log, offset: int) -> bool:
             return offset < self._mirrored_end_offset(topic, log.partition[1]) and (
@@ -257,14 +256,14 @@ class OutgoingSession:
         def has_other_records(one: TopicPartition, end: int) -> None:
             advice = LATE_ADVICE if self._mirrored_end_offset(topic, one[1]) >= 0 else MERGE_ADVICE
             why = f"it has other records at the target, up to offset {end}. {advice}"
-            skip("partition", "{}-{}".format(*self._at_target(one)), why)
+            skip("partition", "{}-{}".format(*self._settings.at_target(one)), why)
             self.blocked.add(one)
 
-        starts = find_starts(self._own, self._target, missing, skip, self._at_target, was_removed, has_other_records)
+        starts = find_starts(self._own, self._target, missing, skip, self._settings, was_removed, has_other_records)
         for one, both_have in starts.items():
             key = (name, topic_id, one[1])
             offsets = self._table[key] = PartitionOffsets(key, {})
-            self.partitions[one] = SentPartition(offsets, both_have or firsts[one].offset)
+            self.partitions[one] = SentPartition(offsets, both_have or firsts[one])
             if both_have:
                 self._rounds.commit_entries(offsets.add([Run(0, 0, both_have)], 0))
         for one in new:
@@ -298,22 +297,19 @@ class OutgoingSession:
 
         Partitions without a leader are reported and left out, because they would block the rest until a timeout."""
         new = [one for one in partitions if one not in self.partitions]
-        there, image = set(self._target.with_leader(map(self._at_target, new))), self._image()
+        there, image = set(self._target.with_leader(map(self._settings.at_target, new))), self._image()
         unreachable = self._target.unreachable(there)
         there -= unreachable.keys()
-        led = [one for one in new if self._at_target(one) in there and is_led(image, one)]
+        led = [one for one in new if self._settings.at_target(one) in there and is_led(image, one)]
         for one in sorted(set(new).difference(led)):
             self._has_left_out = True
-            why = unreachable.get(self._at_target(one), "it has no leader on one side")
+            why = unreachable.get(self._settings.at_target(one), "it has no leader on one side")
             skip("partition", "{}-{}".format(*one), f"{why}. It is copied later")
         return led
 
     def _snapshot(self) -> dict[TopicPartition, PartitionOffsets]:
         tables = {one: sent.offsets for one, sent in self.partitions.items()}
         return {one: offsets.snapshot() for one, offsets in tables.items() if isinstance(offsets, PartitionOffsets)}
-
-    def _at_target(self, partition: TopicPartition) -> TopicPartition:
-        return self._settings.target_name(partition[0]), partition[1]
 
 
 def is_led(image: MetadataImage, partition: TopicPartition) -> bool:

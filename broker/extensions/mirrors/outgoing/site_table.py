@@ -32,13 +32,12 @@ import msgspec
 from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.offsets import epoch_end, list_offsets
+from millstream.broker.client.offsets import end_offsets, epoch_end
 from millstream.broker.client.sites import SENDER_KEY, SITE_TOPIC, Sender, decode_sender, twins_sentence
 from millstream.broker.extensions.mirrors.outgoing.offsets import Entry
 from millstream.broker.extensions.mirrors.outgoing.records import OutgoingBatch
 from millstream.broker.metadata import SentProgress
 from millstream.protocol import ErrorCode, KafkaError
-from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.records import Record
 
 logger = logging.getLogger(__name__)
@@ -113,7 +112,7 @@ class SiteTable:
     def read_all(self, target: Client) -> None:
         """Read the new records, and wait for the open transactions among them. Raises ClientError or KafkaError."""
         log = self._log(target)
-        end = list_offsets(target, [log.partition], LATEST)[log.partition].offset
+        end = end_offsets(target, [log.partition])[log.partition]
         if self._last is not None:
             found = log.record_at(self._last.offset)
             if found is None or (found.key, found.value) != (self._last.key, self._last.value):

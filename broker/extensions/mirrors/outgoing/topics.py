@@ -14,7 +14,7 @@ from millstream.broker.client.comparing import Log, end_alike
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.consumer import fetch_batch
 from millstream.broker.client.errors import check, ignoring
-from millstream.broker.client.offsets import list_offsets
+from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.client.topics import add_partitions, create_topic
 from millstream.broker.extensions.mirrors.sync.remarks import Remarks, Skip, name_first
 from millstream.broker.extensions.mirrors.sync.setting_rules import (
@@ -30,7 +30,6 @@ from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.fetch import PartitionData
-from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import read_batch_header
 
 # The first CreateTopics version in which a replication factor of -1 means the broker's default (KIP-464). With older
@@ -186,7 +185,7 @@ def find_starts(
     target: Client,
     partitions: Sequence[TopicPartition],
     skip: Skip,
-    at_target: Callable[[TopicPartition], TopicPartition],
+    settings: MirrorSettings,
     was_removed: Callable[[Log, int], bool],
     has_other_records: Callable[[TopicPartition, int], None],
 ) -> dict[TopicPartition, int]:
@@ -195,13 +194,14 @@ def find_starts(
     It is 0, unless the topic was once mirrored in from the target, so that both sides have the same first records.
     A partition with other records at the target is left out, and passed to `has_other_records` with its end there.
 
-    `at_target` gives a partition's name at the target. `was_removed` says whether the record at an offset came from the
-    target, and may have expired or been compacted here since."""
-    ends, starts = (list_offsets(target, list(map(at_target, partitions)), which) for which in (LATEST, EARLIEST))
+    `was_removed` says whether the record at an offset came from the target, and may have expired or been compacted here
+    since."""
+    at_target = list(map(settings.at_target, partitions))
+    ends, starts = end_offsets(target, at_target), first_offsets(target, at_target)
     found = {}
-    for one in partitions:
-        start, end = starts[at_target(one)].offset, ends[at_target(one)].offset
-        ours, theirs = Log(own, one), Log(target, at_target(one))
+    for one, there in zip(partitions, at_target, strict=True):
+        start, end = starts[there], ends[there]
+        ours, theirs = Log(own, one), Log(target, there)
         if end == start:
             found[one] = 0
         elif end_alike(ours, theirs, end):
@@ -226,13 +226,11 @@ def empty_copies(
 
     Those in `copied` are not checked. Raises ClientError or KafkaError."""
     counts = partition_counts(target, sorted(map(settings.target_name, topics))) if topics else {}
-    here = {
-        (name, index): (settings.source_name(name), index) for name, count in counts.items() for index in range(count)
-    }
-    led = target.with_leader(there for there, one in here.items() if one not in copied)
+    partitions = [(name, index) for name, count in counts.items() for index in range(count)]
+    led = target.with_leader(there for there in partitions if settings.at_source(there) not in copied)
     usable = set(led).difference(target.unreachable(led))
-    starts, ends = (list_offsets(target, usable, which) for which in (EARLIEST, LATEST))
-    return {here[there]: end.offset for there, end in ends.items() if end.offset == starts[there].offset}
+    starts, ends = first_offsets(target, usable), end_offsets(target, usable)
+    return {settings.at_source(there): end for there, end in ends.items() if end == starts[there]}
 
 
 def has_batch(client: Client, partition: TopicPartition, end: int, checksum: int) -> bool:
@@ -240,15 +238,20 @@ def has_batch(client: Client, partition: TopicPartition, end: int, checksum: int
 
     Also true if there is no such batch. It may have expired or been compacted, and the next fetch detects any other
     cause."""
-
-    def read() -> PartitionData:
-        data = fetch_batch(client, partition, end - 1)
-        if data.error_code != ErrorCode.OFFSET_OUT_OF_RANGE:
-            check(data.error_code, None, about="{}-{}".format(*partition))
-        return data
-
-    data = client.retry(read)
+    data = batch_if_kept(client, partition, end - 1)
     if not data.records:
         return True
     header = read_batch_header(data.records)
     return header.base_offset >= end or header.crc == checksum
+
+
+def batch_if_kept(client: Client, one: TopicPartition, offset: int, *, read_committed: bool = False) -> PartitionData:
+    """`fetch_batch` with retries. The result is empty if `offset` is out of range. Raises ClientError or KafkaError."""
+
+    def read() -> PartitionData:
+        data = fetch_batch(client, one, offset, read_committed=read_committed)
+        if data.error_code != ErrorCode.OFFSET_OUT_OF_RANGE:
+            check(data.error_code, None, about="{}-{}".format(*one))
+        return data
+
+    return client.retry(read)

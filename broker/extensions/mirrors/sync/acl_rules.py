@@ -7,12 +7,12 @@ from contextlib import suppress
 
 import msgspec
 
-from millstream.broker.client.acls import EVERYTHING, Row, describe_acls, row_of
+from millstream.broker.client.acls import EVERYTHING, describe_entries, row_of
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ignoring
 from millstream.broker.extensions.mirrors.sync.remarks import Skip, name_first
 from millstream.broker.operations.mirror_settings import MirrorSettings
-from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource, host_problem, word_of
+from millstream.broker.security import Acl, AclFilter, PatternType, Resource, host_problem
 from millstream.broker.text.patterns import name_matcher
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
 
@@ -30,77 +30,70 @@ def name_missing_acls(settings: MirrorSettings, skip: Skip, source: Client, targ
     except KafkaError as error:
         skip("acls", "all", f"they cannot be compared: {error}")
         return
-    if names := sorted(f"{acl.principal} on {word_of(acl.resource)} {acl.name}" for acl in missing):
+    if names := sorted(map(_name_of, missing)):
         skip("acl", name_first(names, "entries"), "the cluster of the copy lacks it. To add it: millstream acls create")
 
 
 def unselected_acls(settings: MirrorSettings, topics: Set[str], source: Client) -> list[str]:
     """The source's entries for `topics` that `acls.include` leaves out. Raises ClientError or KafkaError."""
     is_wanted = rules(settings.acls_include)
-    rows = map(row_of, acls_of_topics(_known(_entries(source)), topics))
-    return sorted(_name_of(row) for row in rows if not is_wanted(row))
+    return sorted(_name_of(acl) for acl in acls_of_topics(_known(_entries(source)), topics) if not is_wanted(acl))
 
 
-def _name_of(row: Row) -> str:
-    return f"{row['principal']} on {row['resource']} {row['name']}"
+def _name_of(acl: Acl | AclFilter) -> str:
+    return "{principal} on {resource} {name}".format_map(row_of(acl))
 
 
-def _entries(client: Client) -> list[Row]:
+def _entries(client: Client) -> list[AclFilter]:
     if ApiKey.DESCRIBE_ACLS not in client.any().api_versions:
         return []
     with ignoring(ErrorCode.SECURITY_DISABLED):
-        return describe_acls(client, EVERYTHING)
+        return describe_entries(client, EVERYTHING)
     return []
 
 
-def _known(rows: list[Row]) -> set[Acl]:
+def _known(entries: list[AclFilter]) -> set[Acl]:
     found = set()
-    for row in rows:
+    for entry in entries:
         with suppress(ValueError):
-            found.add(acl_of(row))
+            found.add(acl_of(entry))
     return found
 
 
-def wanted_acls(settings: MirrorSettings, rows: list[Row], skip: Skip) -> set[Acl]:
+def wanted_acls(settings: MirrorSettings, entries: list[AclFilter], skip: Skip) -> set[Acl]:
     """The entries that the copies must have, from those of the source."""
     found = set()
-    for row in filter(rules(settings.acls_include), rows):
+    for entry in filter(rules(settings.acls_include), entries):
         try:
-            found.add(_for_target(acl_of(row), settings))
+            found.add(_for_target(acl_of(entry), settings))
         except ValueError as problem:
-            skip("acl", _name_of(row), str(problem))
+            skip("acl", _name_of(entry), str(problem))
     return found
 
 
-def rules(text: str) -> Callable[[Row], bool]:
+def rules(text: str) -> Callable[[Acl | AclFilter], bool]:
     """Returns a function that tests whether an ACL matches one of the rules in `text`, the value of `acls.include`.
 
     Rules have the form `type;name;operation;permission;principal;host`, and are joined by `||`. Each part is a regular
     expression. Parts that are missing match everything."""
     matchers = [[name_matcher(part or ".*") for part in rule.strip().split(";")] for rule in text.split("||")]
-    return lambda row: any(
-        all(matches(row[part]) for part, matches in zip(PARTS, rule, strict=False)) for rule in matchers
-    )
+
+    def is_wanted(acl: Acl | AclFilter) -> bool:
+        row = row_of(acl)
+        return any(all(matches(row[part]) for part, matches in zip(PARTS, rule, strict=False)) for rule in matchers)
+
+    return is_wanted
 
 
-def acl_of(row: Row) -> Acl:
+def acl_of(entry: AclFilter) -> Acl:
     """Convert a described entry to an `Acl`. Raises ValueError if this cluster cannot have the entry.
 
     Kafka before 4.4 accepts every host, also 10.0.0.0/99. Such an entry has no effect there."""
-    if (problem := host_problem(row["host"])) is not None:
+    if (problem := host_problem(entry.host or "")) is not None:
         raise ValueError(problem)
-    try:
-        return Acl(
-            Resource[_constant(row["resource"])],
-            PatternType[_constant(row["pattern"])],
-            row["name"],
-            row["principal"],
-            row["host"],
-            Operation[_constant(row["operation"])],
-            AclEffect[_constant(row["permission"])],
-        )
-    except KeyError:  # the resource type, pattern, operation or permission has a number that our enums lack
-        raise ValueError("this release does not know it") from None
+    if (acl := entry.only_match()) is None:  # a part of it has a number that our enums lack
+        raise ValueError("this release does not know it")
+    return acl
 
 
 def _for_target(acl: Acl, settings: MirrorSettings) -> Acl:
@@ -118,7 +111,7 @@ def possible_copies(settings: MirrorSettings, acls: Iterable[Acl]) -> list[Acl]:
     return [
         acl
         for acl in acls
-        if _for_target(original := _for_source(acl, settings), settings) == acl and is_wanted(row_of(original))
+        if _for_target(original := _for_source(acl, settings), settings) == acl and is_wanted(original)
     ]
 
 
@@ -158,7 +151,3 @@ def names_topic(acl: Acl, topics: Set[str]) -> bool:
 
 def _is_for_every_topic(acl: Acl) -> bool:
     return (acl.resource, acl.pattern, acl.name) == (Resource.TOPIC, PatternType.LITERAL, EVERY_NAME)
-
-
-def _constant(word: str) -> str:
-    return word.upper().replace("-", "_")

@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from millstream.broker.client.acls import EVERYTHING, create_acls, delete_acls, describe_acls, only
+from millstream.broker.client.acls import EVERYTHING, create_acls, delete_acls, describe_entries, only
 from millstream.broker.client.client import Client
 from millstream.broker.extensions.mirrors.sync.acl_rules import (
     acls_of_topics,
@@ -44,12 +44,12 @@ async def sync_acls(run: MirrorRun) -> None:
 
 def _copy_acls(run: MirrorRun, source: Client, own: Client) -> None:
     try:
-        rows = describe_acls(source, EVERYTHING)
+        entries = describe_entries(source, EVERYTHING)
     except KafkaError as error:
         if error.code is ErrorCode.SECURITY_DISABLED:
             return  # a source without an authorizer has no ACLs to copy
         raise
-    there = wanted_acls(run.settings, rows, run.skip)
+    there = wanted_acls(run.settings, entries, run.skip)
     here = set(run.image.acls)
     released = _released(run, source, there | here)
     if names := sorted(map(str, released - here)):

@@ -12,12 +12,12 @@ from collections.abc import Collection
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs, list_configured
 from millstream.broker.client.errors import NoBroker, check
+from millstream.broker.client.quotas import describe_quotas
 from millstream.broker.extensions.mirrors.sync.remarks import Remarks, Skip, name_first
 from millstream.broker.extensions.mirrors.sync.setting_rules import Configs, Difference, differences
 from millstream.broker.operations.mirror_settings import CLIENT_ID, MirrorSettings
 from millstream.protocol import ApiKey, KafkaError
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
-from millstream.protocol.messages.quotas import DescribeClientQuotasRequest, DescribeClientQuotasResponse
 from millstream.protocol.messages.scram import DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse
 
 # The settings of brokers that change what clients can do, apart from the defaults of topics and groups.
@@ -113,13 +113,11 @@ def _quotas_of(client: Client) -> set[str]:
     """The quotas of a cluster as texts, without those of the mirror itself."""
     if ApiKey.DESCRIBE_CLIENT_QUOTAS not in client.any().api_versions:
         return set()
-    response = client.send_to_any(DescribeClientQuotasRequest(components=[]), DescribeClientQuotasResponse)
-    check(response.error_code, response.error_message, about="quotas")
     found = set()
-    for entry in response.entries or ():
-        if all(each.entity_name != CLIENT_ID for each in entry.entity):
-            owners = sorted(f"{each.entity_type} {each.entity_name or '(default)'}" for each in entry.entity)
-            found |= {f"{value.key}={value.value:.15g} of {' and '.join(owners)}" for value in entry.values}
+    for entity, values in describe_quotas(client).items():
+        if all(name != CLIENT_ID for _, name in entity):
+            owners = sorted(f"{kind} {name or '(default)'}" for kind, name in entity)
+            found |= {f"{key}={value:.15g} of {' and '.join(owners)}" for key, value in values.items()}
     return found
 
 

@@ -14,13 +14,18 @@ from dataclasses import dataclass, field
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ignoring
 from millstream.broker.client.groups import list_groups
-from millstream.broker.client.offsets import HAS_MEMBERS, CommittedOffset, commit_each, committed_in_full, list_offsets
+from millstream.broker.client.offsets import (
+    HAS_MEMBERS,
+    CommittedOffset,
+    commit_each,
+    committed_in_full,
+    end_offsets,
+)
 from millstream.broker.client.share_groups import SharePosition, set_start_offsets, share_offsets, share_positions
 from millstream.broker.extensions.mirrors.sync.remarks import Skip
 from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
-from millstream.protocol.messages.list_offsets import LATEST
 
 FINISHED_JOBS = "finished jobs"
 # The kind under which the status reports that the offsets of a group could not be read or committed.
@@ -86,7 +91,7 @@ class GroupCopier:
 
     def _copy_group(self, group: str, source: Client, target: Client) -> None:
         found = committed_in_full(source, group).items()
-        offsets = {self._at_target(one): committed for one, committed in found if one[0] in self.topics}
+        offsets = {self.settings.at_target(one): committed for one, committed in found if one[0] in self.topics}
         if not offsets:
             return
         known = {one: each.offset for one, each in committed_in_full(target, group).items()}
@@ -104,7 +109,7 @@ class GroupCopier:
     def _copy_share_group(self, group: str, source: Client, target: Client) -> None:
         offsets = {}
         for one, position in share_positions(source, group, self.topics).items():
-            offsets[self._at_target(one)] = position.start
+            offsets[self.settings.at_target(one)] = position.start
             if position.finished != 0:
                 self.skip(FINISHED_JOBS, "of {} in {}-{}".format(group, *one), why_repeated(position))
         if not offsets:
@@ -115,9 +120,6 @@ class GroupCopier:
         if changes := self._forward(group, offsets, known, target):
             set_start_offsets(target, group, changes)
 
-    def _at_target(self, partition: TopicPartition) -> TopicPartition:
-        return self.settings.target_name(partition[0]), partition[1]
-
     def _forward(
         self, group: str, offsets: Mapping[TopicPartition, int], known: Mapping[TopicPartition, int], target: Client
     ) -> dict[TopicPartition, int]:
@@ -127,11 +129,11 @@ class GroupCopier:
         partitions."""
         if new := [one for one in offsets if one not in self._ends]:
             led = target.with_leader(new)
-            ends = list_offsets(target, set(led).difference(target.unreachable(led)), LATEST)
-            self._ends.update((one, ends[one].offset if one in ends else None) for one in new)
+            ends = end_offsets(target, set(led).difference(target.unreachable(led)))
+            self._ends.update((one, ends.get(one)) for one in new)
         changes = {}
         for one, offset in offsets.items():
-            translated = self.translate((self.settings.source_name(one[0]), one[1]), offset)
+            translated = self.translate(self.settings.at_source(one), offset)
             if translated is None:
                 continue
             end, here = self._ends[one], known.get(one, -1)

@@ -348,7 +348,7 @@ class Verifier:
     def _compare_offset(
         self, group: str, one: TopicPartition, position: SharePosition, ours: Mapping[TopicPartition, SharePosition]
     ) -> None:
-        target, wanted = Log(self._target, (self._settings.target_name(one[0]), one[1])), position.start
+        target, wanted = Log(self._target, self._settings.at_target(one)), position.start
         if self._is_outgoing:
             translated = self._translate(one, wanted)
             if translated is None:

@@ -6,7 +6,7 @@ The leaders decide later, with the same leader epochs (`mirrored_partition.py`).
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Sequence
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log
@@ -28,7 +28,7 @@ def planned_deletions(
 ) -> list[str]:
     """A sentence for each partition that loses records. Raises ClientError or KafkaError."""
     until_s = time.monotonic() + COMPARING_S_MAX
-    at_source = {one: (settings.source_name(one[0]), one[1]) for one in own.with_leader(partitions)}
+    at_source = {one: settings.at_source(one) for one in own.with_leader(partitions)}
     starts, ends = first_offsets(own, at_source), end_offsets(own, at_source)
     led = source.with_leader(at_source.values())
     source_starts, source_ends = first_offsets(source, led), end_offsets(source, led)
@@ -48,7 +48,10 @@ def planned_deletions(
         lost = [range(here.start, shared.start), range(shared.stop, here.stop)] if shared else [here]
         if offsets := " and ".join(f"{each[0]} to {each[-1]}" for each in lost if each):
             sentences.append(f"{Log(own, one)} loses the offsets {offsets}, whose records the source lacks.")
-    return [*sentences, *_doubts(unchecked)]
+    if unchecked:
+        names = name_partitions(["{}-{}".format(*one) for one in sorted(unchecked)])
+        sentences.append(f"{NOT_CHECKED}: {names} may lose records that the source lacks.")
+    return sentences
 
 
 def _shared(ours: Log, theirs: Log, offsets: range) -> range:
@@ -71,9 +74,3 @@ def _batch_at(log: Log, offset: int) -> BatchHeader:
     if not data.records:
         raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, "the object store has not answered in time")
     return read_batch_header(data.records)
-
-
-def _doubts(unchecked: Collection[TopicPartition]) -> Iterator[str]:
-    if unchecked:
-        names = name_partitions(["{}-{}".format(*one) for one in sorted(unchecked)])
-        yield f"{NOT_CHECKED}: {names} may lose records that the source lacks."

@@ -24,8 +24,7 @@ import msgspec
 from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.configs import describe_topics_configs
-from millstream.broker.client.consumer import Progress, consume, fetch_batch, fetch_once
-from millstream.broker.client.errors import check
+from millstream.broker.client.consumer import Progress, consume, fetch_once
 from millstream.broker.client.mirrors import LATE, TABLE_TOPIC, Outcome, Skipped
 from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.client.offsets import end_offsets, first_offsets
@@ -33,14 +32,18 @@ from millstream.broker.client.sites import SITE_TOPICS
 from millstream.broker.client.transactional_producer import TransactionalProducer, encode_records
 from millstream.broker.extensions.mirrors.outgoing.offsets import Key
 from millstream.broker.extensions.mirrors.outgoing.records import batches_of
-from millstream.broker.extensions.mirrors.outgoing.topics import BATCH_LIMIT, partition_counts, prepare_topic
+from millstream.broker.extensions.mirrors.outgoing.topics import (
+    BATCH_LIMIT,
+    batch_if_kept,
+    partition_counts,
+    prepare_topic,
+)
 from millstream.broker.extensions.mirrors.sync.remarks import name_first
 from millstream.broker.metadata_log import uuid_text
 from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.broker.operations.old_records import TooOld, TopicRetentionCheck
 from millstream.broker.operations.retention import POLICY
-from millstream.protocol import ErrorCode, TopicPartition
-from millstream.protocol.messages.fetch import PartitionData
+from millstream.protocol import TopicPartition
 from millstream.protocol.records import BatchHeader, Record
 
 PROGRESS_TOPIC = "__mirror_late_records"
@@ -207,7 +210,7 @@ class LateRecords:
         ends, stable = end_offsets(source, led), end_offsets(source, led, read_committed=True)
         firsts, progress = first_offsets(source, led), self._progress()
         for one in led:
-            log, target = Log(source, one), (settings.target_name(one[0]), one[1])
+            log, target = Log(source, one), settings.at_target(one)
             promoted_end = self._ends.get(target, 0)
             if ends[one] < promoted_end:
                 self._doubt(log, f"the source ends at offset {ends[one]}, so it has lost records or is another topic")
@@ -275,15 +278,8 @@ class LateRecords:
         The promotion wrote its abort markers right after the last copied record. So a read_committed fetch at that
         offset returns these transactions in `aborted_transactions`."""
         end = self._ends.get(target, 0)
-
-        def read() -> PartitionData:
-            data = fetch_batch(self._own, target, end, read_committed=True)
-            # OFFSET_OUT_OF_RANGE is no failure here: retention has deleted the promotion's abort markers.
-            if data.error_code != ErrorCode.OFFSET_OUT_OF_RANGE:
-                check(data.error_code, None, about="{}-{}".format(*target))
-            return data
-
-        found = self._own.retry(read).aborted_transactions if end else None
+        # There are none if retention has deleted the promotion's abort markers.
+        found = batch_if_kept(self._own, target, end, read_committed=True).aborted_transactions if end else None
         return {each.producer_id: each.first_offset for each in found or () if each.first_offset < end}
 
     @cached_property

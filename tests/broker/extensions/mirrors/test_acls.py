@@ -3,19 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from millstream.broker.extensions.mirrors.sync.acl_rules import acl_of, acls_of_topics
-from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource
+from millstream.broker.security import Acl, AclEffect, AclFilter, Operation, PatternType, Resource
 
-ROW = {
-    "resource": "topic",
-    "pattern": "prefixed",
-    "name": "web-",
-    "principal": "User:alice",
-    "host": "10.0.0.0/8",
-    "operation": "describe-configs",
-    "permission": "deny",
-}
+ENTRY = AclFilter(2, 4, "web-", "User:alice", "10.0.0.0/8", 10, 2)
 
 
 def test_entry_of_the_source_is_read() -> None:
@@ -28,20 +21,21 @@ def test_entry_of_the_source_is_read() -> None:
         Operation.DESCRIBE_CONFIGS,
         AclEffect.DENY,
     )
-    assert acl_of(ROW) == expected
+    assert acl_of(ENTRY) == expected
 
 
 @pytest.mark.parametrize(
-    ("changed", "reason"), [({"host": "10.0.0.0/99"}, "is not a network"), ({"operation": "99"}, "does not know it")]
+    ("changed", "reason"), [({"host": "10.0.0.0/99"}, "is not a network"), ({"operation": 99}, "does not know it")]
 )
-def test_entry_that_this_cluster_cannot_have_does_not_stop_the_others(changed: dict[str, str], reason: str) -> None:
+def test_entry_that_this_cluster_cannot_have_does_not_stop_the_others(changed: dict[str, object], reason: str) -> None:
     with pytest.raises(ValueError, match=reason):  # the mirror then reports the entry, and continues
-        acl_of(ROW | changed)
+        acl_of(replace(ENTRY, **changed))
 
 
 def entry(text):
     user, resource, pattern, name = text.split()
-    return acl_of(ROW | {"principal": f"User:{user}", "resource": resource, "pattern": pattern, "name": name})
+    kinds = Resource[resource.upper().replace("-", "_")], PatternType[pattern.upper()]
+    return Acl(*kinds, name, f"User:{user}", "*", Operation.READ, AclEffect.ALLOW)
 
 
 @pytest.mark.parametrize(
