@@ -38,6 +38,9 @@ from millstream.protocol.records import Compression
 
 CLIENT_ID = "millstream-mirror"
 STALLED_AFTER_ERROR_S = 5.0
+# A copy that was complete less than this long ago does not count as behind, because a fetch may wait that long for new
+# records.
+PROMPT_S = 2.0
 # How many compiled topic patterns are kept.
 MATCHERS_MAX = 64
 HIDDEN = "(hidden)"

@@ -16,8 +16,8 @@ partition in a checkpoint file or in the journal:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 
@@ -93,17 +93,16 @@ class CopiedNode:
         for name in (HIGH_WATERMARKS, CREATION_IDS):
             with suppress(CorruptionError):  # a damaged checkpoint file is ignored, as it is when a node starts
                 found.update(read_by_topic_id(self._disk, f"{self._directory}/{name}"))
-        if not any(name.startswith(f"{JOURNAL}/") for name in self._files):
-            return found
-        journal = Journal.open(TrialFilesystem(ReadOnlyFilesystem()), f"{self._directory}/{JOURNAL}")
-        try:
-            for entry in journal.replay():
-                if entry.kind in (journal_entries.APPEND, journal_entries.SYNCED):
-                    decoded = journal_entries.decode(entry.kind, entry.payload)
-                    found.add((decoded.topic_id, decoded.partition))
-        finally:
-            journal.close()
+        if any(name.startswith(f"{JOURNAL}/") for name in self._files):
+            entries = read_journal(self._directory, journal_entries.APPEND, journal_entries.SYNCED)
+            found.update((each.topic_id, each.partition) for each in entries)
         return found
+
+
+def read_journal(data: str, *kinds: int) -> Iterator[journal_entries.LogEntry]:
+    """The entries of these kinds in the journal of a data directory. Changes nothing. Raises StorageError."""
+    with closing(Journal.open(TrialFilesystem(ReadOnlyFilesystem()), f"{data}/{JOURNAL}")) as journal:
+        yield from (journal_entries.decode(each.kind, each.payload) for each in journal.replay() if each.kind in kinds)
 
 
 def copied_metadata(directory: str, files: Iterable[str]) -> MetadataImage:

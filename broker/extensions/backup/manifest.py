@@ -14,9 +14,10 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping
 from pathlib import Path
+
+import msgspec
 
 from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
 from millstream.wal import CorruptionError, OsFile, OsFilesystem, StorageError, write_atomically
@@ -27,13 +28,12 @@ FORMAT = 1
 FORMAT_WITH_PROCESSES = 2
 
 
-@dataclass(frozen=True, slots=True)
-class Manifest:
+class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
     cluster_id: str
     node_id: int
     created_ms: int
     files: Mapping[str, tuple[int, int]]
-    processes: Sequence[int] = ()
+    processes: tuple[int, ...] = ()
     moment_ms: int | None = None
 
 
@@ -52,17 +52,7 @@ class ReadOnlyFilesystem(OsFilesystem):
 
 
 def write_manifest(directory: str, manifest: Manifest) -> None:
-    content: dict[str, object] = {
-        "format": FORMAT_WITH_PROCESSES if manifest.processes else FORMAT,
-        "cluster_id": manifest.cluster_id,
-        "node_id": manifest.node_id,
-        "created_ms": manifest.created_ms,
-        "files": manifest.files,
-    }
-    if manifest.processes:
-        content["processes"] = list(manifest.processes)
-    if manifest.moment_ms is not None:
-        content["moment_ms"] = manifest.moment_ms
+    content = {"format": FORMAT_WITH_PROCESSES if manifest.processes else FORMAT, **msgspec.to_builtins(manifest)}
     write_atomically(OsFilesystem(), f"{directory}/{FILE_NAME}", json.dumps(content, indent=1).encode())
 
 
@@ -74,14 +64,10 @@ def read_manifest(directory: str) -> Manifest:
             content = json.load(file)
         if content["format"] not in (FORMAT, FORMAT_WITH_PROCESSES):
             raise StorageError(f"{path} has format {content['format']}: restore it with the version that wrote it")
-        files = {str(name): (int(size), int(crc)) for name, (size, crc) in content["files"].items()}
-        processes = [int(number) for number in content.get("processes", ())]
-        cluster_id, node_id, created_ms = content["cluster_id"], content["node_id"], content["created_ms"]
-        moment_ms = int(content["moment_ms"]) if "moment_ms" in content else None
-        return Manifest(str(cluster_id), int(node_id), int(created_ms), files, processes, moment_ms)
+        return msgspec.convert(content, Manifest)
     except (FileNotFoundError, NotADirectoryError):
         raise StorageError(
             f"{directory} is not a complete backup: {FILE_NAME} is missing. It was interrupted, or is not a backup"
         ) from None
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
+    except (ValueError, KeyError, TypeError, msgspec.ValidationError) as error:
         raise CorruptionError(f"{path} is damaged: {error}") from None

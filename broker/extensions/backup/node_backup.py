@@ -180,7 +180,7 @@ class NodeBackup:
         sync_files(self._target_disk, self._target, self.files)
         files = {name: (file.size, file.crc) for name, file in sorted(self.files.items())}
         cluster_id, node_id = self._properties.cluster_id, self._properties.node_id
-        manifest = Manifest(cluster_id, node_id, time.time_ns() // 1_000_000, files, processes, moment_ms)
+        manifest = Manifest(cluster_id, node_id, time.time_ns() // 1_000_000, files, tuple(processes), moment_ms)
         write_manifest(self._target, manifest)
         return manifest
 

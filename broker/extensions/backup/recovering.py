@@ -31,6 +31,7 @@ from millstream.broker.cluster import read_first_users, read_queue_settings, wri
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.node_settings import NODE_ID_STEP, PROCESSES_DIRECTORY
 from millstream.broker.controller import internal_topic, newest_levels
+from millstream.broker.extensions.backup.completeness import read_journal
 from millstream.broker.extensions.backup.left_out import left_out_of_recovery
 from millstream.broker.extensions.backup.lineages import find_lineages
 from millstream.broker.extensions.backup.manifest import ReadOnlyFilesystem
@@ -85,7 +86,7 @@ from millstream.broker.platform.data_directory import LOCK_FILE, DirectoryLock
 from millstream.broker.platform.trial_filesystem import TrialFilesystem
 from millstream.broker.replication import DoubtCause, UnverifiedReplicas
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, BatchHeader, iterate_batches
-from millstream.wal import CorruptionError, Journal, OsFilesystem, StorageError, remove_own_files, write_atomically
+from millstream.wal import CorruptionError, OsFilesystem, StorageError, remove_own_files, write_atomically
 
 KEEP_EVERYTHING = {"retention.ms": "-1", "retention.bytes": "-1"}
 # How far the next producer id is set above the highest known one. A running producer can have a higher id than any that
@@ -374,18 +375,11 @@ def _batches(disk: Disk, directory: str, on_read: Callable[[int], None]) -> Iter
 def _add_journal(data: str, found: Mapping[tuple[bytes, int], FoundPartition]) -> None:
     if not os.path.isdir(f"{data}/journal"):
         return
-    journal = Journal.open(TrialFilesystem(ReadOnlyFilesystem()), f"{data}/journal")
-    try:
-        for entry in journal.replay():
-            if entry.kind != journal_entries.APPEND:
-                continue
-            appended = journal_entries.decode(entry.kind, entry.payload)
-            partition = found.get((appended.topic_id, appended.partition))
-            if partition is not None:
-                for _, header in iterate_batches(appended.records):
-                    partition.add(header)
-    finally:
-        journal.close()
+    for appended in read_journal(data, journal_entries.APPEND):
+        partition = found.get((appended.topic_id, appended.partition))
+        if partition is not None:
+            for _, header in iterate_batches(appended.records):
+                partition.add(header)
 
 
 # --- the new metadata --------------------------------------------------------------------------------------------

@@ -196,12 +196,8 @@ def _mirror_row(mirror: MirrorStatus) -> Sequence[object]:
     )
 
 
-def _is_outgoing(mirror: MirrorStatus) -> bool:
-    return mirror.settings.get("mirror.direction") == "out"
-
-
 def _other_side(mirror: MirrorStatus) -> str:
-    return "Target" if _is_outgoing(mirror) else "Source"
+    return "Target" if mirror.is_outgoing else "Source"
 
 
 def _numbers(totals: Totals) -> tuple[str, str, str]:
@@ -237,7 +233,7 @@ def mirror_page(mirror: MirrorStatus, *, skip: int = 0) -> Html:
     totals = mirror.totals or Totals()
     partitions = [(topic, each) for topic in mirror.topics for each in topic.partitions]
     lag, behind, lost = _numbers(totals)
-    ends = ("#Next to send", "#End here") if _is_outgoing(mirror) else ("#End here", "#End there")
+    ends = ("#Next to send", "#End here") if mirror.is_outgoing else ("#End here", "#End there")
     columns = ("Topic", "#Partition", "State", "#Lag", "#Behind", *ends, "#Lost")
     sentences = [each for each in (mirror.problem, mirror.warning) if each]
     if any(each.unaccepted_records for _, each in partitions):
@@ -256,7 +252,7 @@ def mirror_page(mirror: MirrorStatus, *, skip: int = 0) -> Html:
         _listed("What the copy lacks", ("Topic", "#Partition", "What happened"), events),
         _listed("Not copied", ("Kind", "Name", "Why"), skipped),
     )
-    return item_page(mirror.name, "Mirrors", content, None if _is_outgoing(mirror) else _change_form(mirror))
+    return item_page(mirror.name, "Mirrors", content, None if mirror.is_outgoing else _change_form(mirror))
 
 
 def _listed(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) -> Html | None:

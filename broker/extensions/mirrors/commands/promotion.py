@@ -108,7 +108,10 @@ async def _after_promotion(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
         return outcome
     late, doubts = await checks.late_records(matches, BRIEFLY_S if command.action == COMPARE_BRIEFLY else None)
     return Outcome(
-        messages=list(map(_doubt, doubts)), refusals=list(map(_sentence, late)), late=late, is_partial=bool(doubts)
+        messages=list(map(_doubt, doubts)),
+        refusals=list(map(Skipped.sentence, late)),
+        late=late,
+        is_partial=bool(doubts),
     )
 
 
@@ -221,9 +224,9 @@ async def _prepare_promotion(
     if outcome.refusals:
         return
     skipped = await _copy_the_rest(mirrors, command.name)
-    outcome.messages += map(_sentence, skipped)
+    outcome.messages += map(Skipped.sentence, skipped)
     outcome.refusals = [
-        f"{_sentence(each)} To go on without them: millstream mirrors {way.format(command.name)}"
+        f"{each.sentence()} To go on without them: millstream mirrors {way.format(command.name)}"
         for each in skipped
         if (way := _way_around(each))
     ]
@@ -280,7 +283,7 @@ async def _spot_check(mirrors: Mirrors, name: str, topics: Sequence[TopicStatus]
     outcome.messages += map(_doubt, report.unchecked[:NAMED_MAX])
     if len(report.unchecked) > NAMED_MAX:
         outcome.messages.append(f"{NOT_CHECKED}: {len(report.unchecked) - NAMED_MAX} more partitions or topics.")
-    return [f"Differs: {each.kind} {each.name}: {each.why}." for each in report.differences]
+    return [each.sentence("Differs") for each in report.differences]
 
 
 async def _set_state(mirrors: Mirrors, command: ChangeTopics, outcome: Outcome) -> None:
@@ -327,7 +330,7 @@ async def _mirror_new_topics(
         return [f"The source also has {target}, which is not copied yet." for target in sorted(new.keys() - own)]
     skipped = await mirror_new_topics(link, metadata, new, image, mirrors.change)
     skipped += [each for each in hidden_topics(link.settings, metadata) if matches(each.name)]
-    return list(map(_sentence, skipped))
+    return list(map(Skipped.sentence, skipped))
 
 
 async def sync_mirror(mirrors: Mirrors, command: SyncMirror) -> Outcome:
@@ -343,19 +346,15 @@ async def sync_mirror(mirrors: Mirrors, command: SyncMirror) -> Outcome:
             _report_missing(await find_missing(mirrors.link(command.name), following), outcome)
         if promoted := [topic.name for topic in status.topics if topic.state == MirrorState.STOPPED.name]:
             why = "the source decides nothing after a promotion"
-            outcome.messages.append(_sentence(Skipped("settings and offsets", f"of {name_topics(promoted)}", why)))
+            outcome.messages.append(Skipped("settings and offsets", f"of {name_topics(promoted)}", why).sentence())
         outcome.messages += known_losses(status.topics)
         outcome.differences += await _spot_check(mirrors, command.name, following, outcome)
         outcome.late, doubts = await _checks(mirrors, command.name).late_records(lambda name: True)
         outcome.messages += map(_doubt, doubts)
     skipped = await _copy_the_rest(mirrors, command.name)
-    outcome.messages += map(_sentence, skipped)
+    outcome.messages += map(Skipped.sentence, skipped)
     outcome.is_partial = any(map(_way_around, skipped))
     return outcome
-
-
-def _lacks_essentials(skipped: Sequence[Skipped]) -> bool:
-    return any(each.kind in ESSENTIALS and each.name == ALL for each in skipped)
 
 
 def _report_missing(missing: Missing, outcome: Outcome) -> None:
@@ -375,9 +374,9 @@ async def _sync_outgoing(mirrors: Mirrors, name: str, settings: MirrorSettings) 
     skipped, ends = await sync_now(status, settings, mirrors.services)
     skipped += [each for each in status.skipped if each.kind in ("topic", "partition")]
     outcome = Outcome(
-        messages=[*map(_sentence, skipped), *known_losses(status.topics)],
+        messages=[*map(Skipped.sentence, skipped), *known_losses(status.topics)],
         refusals=not_sent(status.topics, ends) if status.topics else ["nothing is copied yet"],
-        is_partial=_lacks_essentials(skipped),
+        is_partial=any(each.kind in ESSENTIALS and each.name == ALL for each in skipped),
     )
     if status.problem:
         outcome.messages.append(f"Problem: {status.problem}")
@@ -388,12 +387,8 @@ async def _sync_outgoing(mirrors: Mirrors, name: str, settings: MirrorSettings) 
     return outcome
 
 
-def _sentence(skipped: Skipped) -> str:
-    return f"Not copied: {skipped.kind} {skipped.name}: {skipped.why}."
-
-
 def _doubt(skipped: Skipped) -> str:
-    return f"{NOT_CHECKED}: {skipped.kind} {skipped.name}: {skipped.why}."
+    return skipped.sentence(NOT_CHECKED)
 
 
 async def _copy_the_rest(mirrors: Mirrors, name: str) -> list[Skipped]:

@@ -24,11 +24,7 @@ from millstream.broker.extensions.mirrors.mirrors import Mirrors
 from millstream.broker.extensions.mirrors.outgoing.holds import led_offsets
 from millstream.broker.handler_support.other_nodes import other_nodes
 from millstream.broker.metadata import NO_LEADER, MetadataImage, MirrorEvent, MirrorEventKind, MirrorState, MirrorTopic
-from millstream.broker.operations.mirror_settings import shown
-
-# A copy that was complete less than this long ago does not count as behind, because a fetch may wait that long for new
-# records.
-PROMPT_S = 2.0
+from millstream.broker.operations.mirror_settings import PROMPT_S, shown
 
 _TEXTS = {
     MirrorEventKind.EXPIRED: "the source deleted these records before they were copied",
@@ -223,7 +219,7 @@ def _merged(
         known.problem, known.warning = known.problem or status.problem, known.warning or status.warning
         if status.node_id >= 0:
             known.node_id, known.refreshed_ms, known.skipped = status.node_id, status.refreshed_ms, status.skipped
-        if known.settings.get("mirror.direction") == "out":
+        if known.is_outgoing:
             known.topics += status.topics  # the metadata do not list the topics of an outgoing mirror
             ends.update(((topic, index), end) for topic, found in status.ends.items() for index, end in found.items())
             continue
@@ -234,7 +230,7 @@ def _merged(
             for each in topic.partitions:
                 live[status.name, topic.name, each.partition] = each
     for status in statuses.values():
-        if status.settings.get("mirror.direction") == "out":
+        if status.is_outgoing:
             _complete_outgoing(status, ends)
     for name, rows in chosen.items():
         for row in rows:

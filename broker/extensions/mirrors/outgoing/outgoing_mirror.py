@@ -51,13 +51,14 @@ from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable
 from millstream.broker.extensions.mirrors.outgoing.topics import copy_topic_settings, sent_topics
 from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.sync.registries import send_schemas
+from millstream.broker.extensions.mirrors.sync.remarks import adding_to
 from millstream.broker.extensions.mirrors.sync.setting_rules import EXCLUDED
 from millstream.broker.extensions.mirrors.transfer_sizes import MirrorMemory
 from millstream.broker.handler_support import Services
 from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.metadata import Mirror, MirrorState
 from millstream.broker.metadata_log import uuid_text
-from millstream.broker.operations.mirror_settings import CLIENT_ID, STALLED_AFTER_ERROR_S, MirrorSettings
+from millstream.broker.operations.mirror_settings import CLIENT_ID, PROMPT_S, STALLED_AFTER_ERROR_S, MirrorSettings
 from millstream.broker.platform.cores import run_on_any_core
 from millstream.broker.platform.outside_threads import OutsideThreads
 from millstream.protocol import KafkaError, ProtocolError, TopicPartition
@@ -68,9 +69,6 @@ FIRST_RETRY_S = 0.5
 STOP_TIMEOUT_S = 5.0
 # How long the checks at the target's first answer may take.
 ADOPTION_S_MAX = 120.0
-# A partition that was complete less than this long ago does not count as behind, because a fetch may wait that long for
-# new records.
-PROMPT_S = 2.0
 
 
 class Outgoing:
@@ -334,9 +332,7 @@ async def sync_now(
     name, image = status.name, services.metadata.image
     partitions = [(topic.name, each.partition) for topic in sent_topics(settings, image) for each in topic.partitions]
     left_alone = {each.name for each in status.skipped if each.why == LEFT_ALONE}
-
-    def skip(kind: str, what: str, why: str) -> None:
-        skipped.append(Skipped(kind, what, why))
+    skip = adding_to(skipped)
 
     def sync() -> dict[TopicPartition, int]:
         with closing(own_client(services, CLIENT_ID)) as own, closing(Client(settings.bootstrap)) as target:

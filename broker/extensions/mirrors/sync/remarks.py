@@ -25,9 +25,13 @@ class Remarks:
             skip(kind, f"{setting} of {name_first(owners, self._owners)}", why)
 
 
+def adding_to(found: list[Skipped]) -> Skip:
+    return lambda *what: found.append(Skipped(*what))
+
+
 def skipped_by(work: Callable[[Skip], None]) -> list[Skipped]:
     skipped: list[Skipped] = []
-    work(lambda *what: skipped.append(Skipped(*what)))
+    work(adding_to(skipped))
     return skipped
 
 

@@ -166,15 +166,15 @@ def why_not_copyable(source: Registry, target: Registry) -> str:
     return _about_own_schemas(wanted, known, [each for each in _scopes(wanted) if _mode(target, each) != "IMPORT"])
 
 
-def topic_subjects(settings: MirrorSettings, is_mirrored: Callable[[str], bool]) -> SubjectName:
+def topic_subjects(settings: MirrorSettings, topics: Collection[str]) -> SubjectName:
     """Returns a function that gives a topic's subject a second name with the mirror's prefix, or None.
 
-    Serializers name a subject after its topic, so `east.orders` needs `east.orders-value`. Only topics for which
-    `is_mirrored` is true get one. Otherwise mirrors in both directions would add prefixes without end."""
+    Serializers name a subject after its topic, so `east.orders` needs `east.orders-value`. Only the mirrored
+    `topics` get one. Otherwise mirrors in both directions would add prefixes without end."""
 
     def second_name(subject: str) -> str | None:
         topic, _, part = subject.rpartition("-")
-        is_of_mirrored_topic = part in ("key", "value") and not _context(subject) and is_mirrored(topic)
+        is_of_mirrored_topic = part in ("key", "value") and not _context(subject) and topic in topics
         return settings.target_name(subject) if is_of_mirrored_topic and settings.mirror_topic_prefix else None
 
     return second_name

@@ -45,7 +45,7 @@ from millstream.broker.extensions.mirrors.sync.group_settings import (
     settings_of_groups,
 )
 from millstream.broker.extensions.mirrors.sync.left_out import name_left_out
-from millstream.broker.extensions.mirrors.sync.remarks import Remarks, Skip, name_first
+from millstream.broker.extensions.mirrors.sync.remarks import Remarks, Skip, adding_to, name_first
 from millstream.broker.extensions.mirrors.sync.schema_copies import Registry, missing_schemas
 from millstream.broker.extensions.mirrors.sync.setting_rules import EXCLUDED, POLICY, Configs, differences
 from millstream.broker.extensions.mirrors.verify.late_records import LateRecords
@@ -113,6 +113,7 @@ class Verifier:
         target: Client,
     ) -> None:
         self.report = Report()
+        self._is_meant, self._is_unchecked = adding_to(self.report.excluded), adding_to(self.report.unchecked)
         self._name, self._settings, self._source, self._target = name, settings, source, target
         self._topics, self._promoted = frozenset(topics), promoted
         self._promoted_topics = {topic for topic, _ in promoted}
@@ -164,7 +165,7 @@ class Verifier:
             self._compare_groups()
         name_missing_acls(self._settings, self._differs, self._source, self._target)
         name_cluster_differences(self._differs, self._source, self._target)
-        name_left_out(self._settings, self._topics, self._leaves_out, self._source, self._target)
+        name_left_out(self._settings, self._topics, adding_to(self.report.left_out), self._source, self._target)
         if registries is not None:
             with self._checking("schemas", "all"):
                 if missing := missing_schemas(*registries):
@@ -177,18 +178,12 @@ class Verifier:
             found = self.report.unchecked if kind in _UNREAD_KINDS else self.report.differences
             found.append(Skipped(kind, name, why))
 
-    def _is_meant(self, kind: str, name: str, why: str) -> None:
-        self.report.excluded.append(Skipped(kind, name, why))
-
-    def _leaves_out(self, kind: str, name: str, why: str) -> None:
-        self.report.left_out.append(Skipped(kind, name, why))
-
     @contextmanager
     def _checking(self, kind: str, name: str) -> Iterator[None]:
         try:
             yield
         except (ClientError, KafkaError) as error:
-            self.report.unchecked.append(Skipped(kind, name, str(error)))
+            self._is_unchecked(kind, name, str(error))
 
     # --- records ----------------------------------------------------------------------------------------------------
 
@@ -200,7 +195,7 @@ class Verifier:
         counts = partition_counts(self._target, list(map(target_name, sorted(self._topics))))
         originals = partition_counts(self._source, sorted(self._topics))
         for name in sorted(self._topics - originals.keys()):
-            self.report.unchecked.append(Skipped("topic", name, "the source does not show it"))
+            self._is_unchecked("topic", name, "the source does not show it")
         for name, count in sorted(originals.items()):
             copied = counts.get(target_name(name), 0)
             if copied < count:
@@ -215,7 +210,7 @@ class Verifier:
             if (name, index) in sources and (target_name(name), index) in targets:
                 pairs.append((sources[name, index], targets[target_name(name), index]))
             else:
-                self.report.unchecked.append(Skipped(RECORDS, f"{name}-{index}", "it has no leader on one side"))
+                self._is_unchecked(RECORDS, f"{name}-{index}", "it has no leader on one side")
         return pairs
 
     @cached_property
@@ -255,7 +250,7 @@ class Verifier:
             self._is_meant(RECORDS, str(source.log), why)
         if comparison.in_doubt:
             why = f"only one side has {comparison.in_doubt} of the sample, perhaps because of compaction. {READS_ALL}"
-            self.report.unchecked.append(Skipped(RECORDS, str(source.log), why))
+            self._is_unchecked(RECORDS, str(source.log), why)
         if produced.has_append_time:
             why = "the target replaces their timestamps, because of message.timestamp.type=LogAppendTime"
             self._is_meant(RECORDS, str(source.log), why)
@@ -284,7 +279,7 @@ class Verifier:
             self._differs(RECORDS, str(source.log), why)
         elif source.has_open_transaction:
             why = f"a transaction is open at the source, so nobody can read the offsets from {source.end} on"
-            self.report.unchecked.append(Skipped(RECORDS, str(source.log), why))
+            self._is_unchecked(RECORDS, str(source.log), why)
 
     def _cleanup(self, topic: str, target_has_bytes: Callable[[int], bool]) -> Cleanup:
         theirs, ours = (
@@ -325,9 +320,7 @@ class Verifier:
         remarks.report(self._differs)
         excluded.report(self._is_meant)
         if hidden:
-            self.report.unchecked.append(
-                Skipped("topic settings", f"of {name_first(hidden)}", "one side does not show them")
-            )
+            self._is_unchecked("topic settings", f"of {name_first(hidden)}", "one side does not show them")
 
     def _compare_groups(self) -> None:
         targets = set(map(self._settings.target_name, self._topics))

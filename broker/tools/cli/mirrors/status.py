@@ -10,7 +10,6 @@ import msgspec
 from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import (
     ACCEPT_LOSS,
-    COPY_LATE,
     LATE,
     NEXT_STEPS,
     STALLED,
@@ -23,7 +22,7 @@ from millstream.broker.client.mirrors import (
 )
 from millstream.broker.client.sites import Site, list_sites
 from millstream.broker.tools.cli.mirrors.options import Name, Topics
-from millstream.broker.tools.cli.mirrors.promote import compare_with_source
+from millstream.broker.tools.cli.mirrors.promote import compare_with_source, not_copied
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import counted, show, show_json, show_rows
 
@@ -119,7 +118,7 @@ def status(client: Client, name: Name, topics: Topics = ".*", as_json: Json = Fa
     if as_json:
         show_json(msgspec.to_builtins(found) | ({"unchecked": doubts} if doubts else {}))
         return
-    direction = "to" if found.settings.get("mirror.direction") == "out" else "from"
+    direction = "to" if found.is_outgoing else "from"
     show(f"{name} copies {direction} {found.bootstrap_servers} (cluster {found.source_cluster_id or 'unknown'}).")
     if found.problem:
         show(f"Problem: {found.problem}")
@@ -173,10 +172,7 @@ def _remarks(found: MirrorStatus) -> Iterator[str]:
     if lost := sum(each.unaccepted_records for topic in found.topics for each in topic.partitions):
         accept = ACCEPT_LOSS.format(found.name)
         yield f"Deleted before they were sent: {counted(lost, 'record')}. `{accept}` ends the health warning."
-    for skipped in found.skipped:
-        yield f"Not copied: {skipped.kind} {skipped.name}: {skipped.why}."
-    if any(skipped.kind == LATE for skipped in found.skipped):
-        yield f"{COPY_LATE.format(found.name)}."
+    yield from not_copied(found.name, found.skipped)
     states = {partition.state for topic in found.topics for partition in topic.partitions}
     for state in sorted(states & NEXT_STEPS.keys()):
         yield f"{state}: {NEXT_STEPS[state].format(found.name)}."

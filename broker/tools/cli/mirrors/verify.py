@@ -155,7 +155,7 @@ def _show(report: Report, what: str) -> None:
         ("Left out", report.left_out),
         ("Not compared", report.unchecked),
     ):
-        show(*(f"{title}: {each.kind} {each.name}: {each.why}." for each in remarks))
+        show(*(each.sentence(title) for each in remarks))
     compared = f"{counted(report.records, 'record')} in {counted(report.partitions, 'partition')}"
     equal = f"Apart from that, {what}" if report.excluded or report.left_out else what.capitalize()
     verdict = "" if report.differences or report.unchecked else f" {equal} are equal."

@@ -95,7 +95,7 @@ def test_subjects_of_topics_also_have_the_names_of_the_copies() -> None:
     source.register("others-value", '"int"')
     skipped: list[tuple[str, str, str]] = []
     for _ in range(2):
-        also_as = topic_subjects(settings, settings.includes_topic)
+        also_as = topic_subjects(settings, {"orders"})
         copy_schemas(source, target, lambda *what: skipped.append(what), may_begin=lambda: True, also_as=also_as)
     assert not skipped
     renamed = {("east.orders-value", *rest) for subject, *rest in source.schemas if subject == "orders-value"}
@@ -109,7 +109,7 @@ def test_copies_in_both_directions_do_not_get_more_and_more_names() -> None:
     for _ in range(3):
         for source, target, prefix in ((east, west, "east."), (west, east, "west.")):
             settings = parse_settings({"bootstrap.servers": "h", "mirror.topic.prefix": prefix})
-            also_as = topic_subjects(settings, lambda topic: topic == "orders")
+            also_as = topic_subjects(settings, {"orders"})
             copy_schemas(source, target, lambda *_: None, may_begin=lambda: True, also_as=also_as)
     assert {subject for subject, *_ in west.schemas} == {"orders-value", "east.orders-value", "west.orders-value"}
 
