@@ -7,7 +7,6 @@ import time
 from collections.abc import Callable, Sequence
 
 from millstream.broker.client.mirrors import (
-    ESSENTIALS,
     NOT_CHECKED,
     ChangeTopics,
     Outcome,
@@ -376,7 +375,7 @@ async def _sync_outgoing(mirrors: Mirrors, name: str, settings: MirrorSettings) 
     outcome = Outcome(
         messages=[*map(Skipped.sentence, skipped), *known_losses(status.topics)],
         refusals=not_sent(status.topics, ends) if status.topics else ["nothing is copied yet"],
-        is_partial=any(each.kind in ESSENTIALS and each.name == ALL for each in skipped),
+        is_partial=any(map(_way_around, skipped)),
     )
     if status.problem:
         outcome.messages.append(f"Problem: {status.problem}")

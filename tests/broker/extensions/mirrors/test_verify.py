@@ -26,6 +26,11 @@ from millstream.broker.extensions.mirrors.verify.records import Cleanup, Compari
 from millstream.broker.operations.mirror_settings import parse_settings
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import ApiKey, ErrorCode
+from millstream.protocol.messages.committed_offsets import (
+    OffsetCommitResponse,
+    OffsetCommitResponsePartition,
+    OffsetCommitResponseTopic,
+)
 from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.records import build_batch, iterate_batches, read_records
 
@@ -654,6 +659,26 @@ def test_sync_fails_when_no_group_can_be_copied(mirror, other):
     code, said = mirror.run("sync")
 
     assert (code, "consumers cannot move yet" in said) == (1, True)
+
+
+@pytest.mark.exhaustive
+def test_sync_of_an_outgoing_mirror_fails_while_the_target_refuses_one_group(mirror, here, other):
+    def refuse(request, ask):
+        partitions = [OffsetCommitResponsePartition(error_code=ErrorCode.GROUP_AUTHORIZATION_FAILED)]
+        return OffsetCommitResponse(topics=[OffsetCommitResponseTopic(name=mirror.name, partitions=partitions)])
+
+    deliver(producer(here), mirror.name, RECORDS[:1])
+    mirror.begin("--to", other.bootstrap)
+    mirror.wait_until_synced()
+    other.changes[ApiKey.OFFSET_COMMIT] = refuse
+    with connected(here) as client:
+        commit_offsets(client, mirror.name, {(mirror.name, 0): 1})
+
+    code, said = mirror.run("sync")
+
+    assert (code, "consumers cannot move yet" in said) == (1, True), said
+    other.changes.clear()
+    mirror.wait_until_synced()
 
 
 @pytest.mark.exhaustive
