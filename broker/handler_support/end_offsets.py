@@ -17,7 +17,6 @@ from millstream.protocol.messages.list_offsets import EARLIEST, LATEST, ListOffs
 
 logger = logging.getLogger(__name__)
 
-CONSUMER = -1
 LIST_OFFSETS_VERSION = 7
 # The most partitions in one ListOffsets request. A larger response would take too long to decode.
 PARTITIONS_PER_REQUEST = 1_000

@@ -9,10 +9,11 @@ import logging
 from collections.abc import Mapping, Sequence
 from functools import partial
 
+from millstream.broker.client.requests import CONSUMER_REPLICA
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.end_offsets import CONSUMER, TIMEOUT_MS, Connect
+from millstream.broker.handler_support.end_offsets import TIMEOUT_MS, Connect
 from millstream.broker.log import time_in_batch
 from millstream.broker.metadata import NO_LEADER, MetadataImage
 from millstream.broker.network import PeerConnection, PeerUnreachable
@@ -112,7 +113,9 @@ async def _first_batch(peer: PeerConnection, position: Position) -> bytes | memo
     (topic, index), offset = position
     # A limit of 1 byte is enough, because a leader always returns at least one whole batch.
     partition = FetchPartition(partition=index, fetch_offset=offset, partition_max_bytes=1)
-    request = FetchRequest(replica_id=CONSUMER, max_bytes=1, topics=[FetchTopic(topic=topic, partitions=[partition])])
+    request = FetchRequest(
+        replica_id=CONSUMER_REPLICA, max_bytes=1, topics=[FetchTopic(topic=topic, partitions=[partition])]
+    )
     response = await peer.send(request, FetchResponse, version=FETCH_VERSION, timeout_ms=TIMEOUT_MS)
     for answered in response.responses:
         for found in answered.partitions:

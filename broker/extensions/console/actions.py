@@ -113,7 +113,7 @@ async def change(
 async def _change_topic(
     name: str, what: str, form: Mapping[str, str], visitor: Visitor, pages: Pages, warn: Callable[[str], None]
 ) -> str | Done:
-    topic = pages.topic_image(name, visitor)
+    topic = visitor.view.existing_topic(name)
     match what:
         case "partitions":
             await add_partitions(visitor, topic, form, warn)

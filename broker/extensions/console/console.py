@@ -55,7 +55,7 @@ from millstream.broker.extensions.console.known_fields import NAME_LENGTH_MAX, F
 from millstream.broker.extensions.console.messages.downloads import Download
 from millstream.broker.extensions.console.messages.tail import follow
 from millstream.broker.extensions.console.pages import Found, Pages
-from millstream.broker.extensions.console.parameters import bookmark_of, message_query
+from millstream.broker.extensions.console.parameters import Parameters, bookmark_of, message_query
 from millstream.broker.extensions.console.rendering.html import Html, address, path_parts
 from millstream.broker.extensions.console.rendering.layout import (
     as_sentence,
@@ -125,8 +125,8 @@ class Console:
             parameters = _parameters(request)
             warnings = list(parameter_warnings(path, parameters))
             if path[0] == "topics" and path[2:] == ["download"]:
-                return await self._download(self._pages.topic_image(path[1], visitor), request, visitor, warnings)
-            found = await self._pages.find(path, parameters, visitor, request.has_client_left)
+                return await self._download(path[1], parameters, visitor, warnings)
+            found = await self._pages.find(path, parameters, visitor)
             if wants_json and found.refusal is not None:
                 raise found.refusal
         except HttpError as error:
@@ -142,13 +142,9 @@ class Console:
         whole = completed(found.page(), user, warnings)
         return _html(whole if self._gateway.can_change else read_only(whole))
 
-    async def _download(
-        self, topic: TopicImage, request: HttpRequest, visitor: Visitor, warnings: list[str]
-    ) -> HttpResponse:
-        file = Download(visitor, topic, _parameters(request), request.has_client_left)
-        content = await file.begin(
-            self._pages.downloads, lambda query: self._pages.read(topic, query, request.has_client_left, visitor)
-        )
+    async def _download(self, name: str, parameters: Parameters, visitor: Visitor, warnings: list[str]) -> HttpResponse:
+        file = Download(visitor, visitor.view.existing_topic(name), parameters)
+        content = await file.begin(self._pages.downloads, self._pages.read)
         headers = {**HEADERS, "Content-Disposition": f'attachment; filename="{file.name}"'}
         if warnings := warnings + file.warnings:
             # JSON escapes line breaks, and all other characters that a header must not contain.
@@ -156,7 +152,7 @@ class Console:
         return HttpResponse(content, file.media_type, headers=headers)
 
     def _follow(self, name: str, request: HttpRequest, visitor: Visitor) -> HttpResponse:
-        self._pages.topic_image(name, visitor)
+        topic = visitor.view.existing_topic(name)
         visitor.require(READ_TOPIC, name)
         if self._followers >= FOLLOWERS_MAX:
             raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, f"{FOLLOWERS_MAX} browsers already follow topics")
@@ -175,9 +171,7 @@ class Console:
         async def events() -> AsyncIterator[bytes]:
             self._followers += 1
             try:
-                async for event in follow(
-                    find_topic, query, bookmark, visitor.connect, request.has_client_left, visitor.schemas, bytes_max
-                ):
+                async for event in follow(visitor, topic, find_topic, query, bookmark, bytes_max):
                     yield event
             finally:
                 self._followers -= 1

@@ -139,9 +139,7 @@ class Pages:
         self.duplicates.stop()
         self.move_limits.stop()
 
-    async def find(
-        self, path: Sequence[str], query: Parameters, visitor: Visitor, has_client_left: Callable[[], bool]
-    ) -> Found:
+    async def find(self, path: Sequence[str], query: Parameters, visitor: Visitor) -> Found:
         """What an address shows. Raises HttpError."""
         match path:
             case [""]:
@@ -149,7 +147,7 @@ class Pages:
             case ["nodes", number]:
                 return await self._node(number, visitor)
             case ["topics", name]:
-                return await self._topic(self.topic_image(name, visitor), query, visitor, has_client_left)
+                return await self._topic(visitor.view.existing_topic(name), query, visitor)
             case ["clients"]:
                 clients = await clients_view(visitor, query)
                 return Found([clients], partial(clients_page, clients, query))
@@ -168,13 +166,13 @@ class Pages:
                 topics = await topic_list(visitor, wanted, self.logs, self.slices)
                 return Found([topics], partial(topics_page, topics, wanted))
             case ["topics", name, "send"]:
-                message = await new_message(visitor, self.topic_image(name, visitor), query)
+                message = await new_message(visitor, visitor.view.existing_topic(name), query)
                 return Found([message], partial(sending_page, message))
             case ["topics", name, "groups"]:
-                readers = await self.groups.of_topic(visitor, self.topic_image(name, visitor).name)
+                readers = await self.groups.of_topic(visitor, visitor.view.existing_topic(name).name)
                 return Found([readers], partial(topic_groups_page, name, readers))
             case ["topics", name, "deletion"]:
-                return await _deletion(self.topic_image(name, visitor), query, visitor)
+                return await _deletion(visitor.view.existing_topic(name), query, visitor)
         return None
 
     async def _of_groups(self, path: Sequence[str], query: Parameters, visitor: Visitor) -> Found | None:
@@ -244,15 +242,7 @@ class Pages:
         totals = self._last.totals
         return dataclasses.replace(totals, problems=[*totals.problems]), self._last.behind
 
-    def topic_image(self, name: str, visitor: Visitor) -> TopicImage:
-        topic = visitor.view.topic(name)
-        if topic is None:
-            raise HttpError(HTTPStatus.NOT_FOUND, f"there is no topic {name}")
-        return topic
-
-    async def _topic(
-        self, topic: TopicImage, given: Parameters, visitor: Visitor, has_client_left: Callable[[], bool]
-    ) -> Found:
+    async def _topic(self, topic: TopicImage, given: Parameters, visitor: Visitor) -> Found:
         time, until = given.get("time", ""), given.get("until", "")
         query = message_query({**given, "time": "", "until": ""})
         refusals: list[HttpError] = []
@@ -269,7 +259,7 @@ class Pages:
             if not visitor.may(READ_TOPIC, topic.name):
                 return Messages(notes=["You may not read the messages of this topic."])
             try:
-                return await self.read(topic, query, has_client_left, visitor)
+                return await self.read(visitor, topic, query)
             except HttpError as error:  # the page keeps the search, so that it can be corrected
                 refusals.append(error)
                 return Messages(notes=[as_sentence(str(error))])
@@ -283,14 +273,12 @@ class Pages:
         page = partial(topic_page, details, messages, query, time=time, until=until)
         return Found([details, messages], page, next(iter(refusals), None))
 
-    async def read(
-        self, topic: TopicImage, query: MessageQuery, has_client_left: Callable[[], bool], visitor: Visitor
-    ) -> Messages:
+    async def read(self, visitor: Visitor, topic: TopicImage, query: MessageQuery) -> Messages:
         """Read one page of messages. Raises HttpError."""
         async with self._readers:
             try:
                 return await read_messages(
-                    topic, query, visitor.connect, has_client_left, visitor.schemas, self._found_bytes_max
+                    topic, query, visitor.connect, visitor.has_client_left, visitor.schemas, self._found_bytes_max
                 )
             except KafkaError as error:  # the regular expression is invalid or takes too long
                 raise HttpError(HTTPStatus.BAD_REQUEST, error.message) from None

@@ -70,13 +70,9 @@ class OwnConnections:
         """Run `work` on the event loop, and wait for its result.
 
         Call it from another thread. Raises ClientError after `close`."""
-
-        async def do_work() -> T:
-            return await work()
-
         self.require_open()
         try:
-            return asyncio.run_coroutine_threadsafe(do_work(), self._loop).result(WORK_S_MAX)  # noqa: TID251
+            return asyncio.run_coroutine_threadsafe(work(), self._loop).result(WORK_S_MAX)  # noqa: TID251
         except TimeoutError:
             raise ClientError("this node did not respond in time") from None
 

@@ -148,7 +148,7 @@ class ConnectClusters:
             try:
                 return await worker.read(path, kind, timeout_s)
             except WorkerError as error:
-                notes.append(f"Kafka Connect at {worker.name} {error}.")
+                notes.append(f"{error}.")
                 return kind()
 
         answers = await asyncio.gather(*map(ask, self._workers.values()))
@@ -164,25 +164,24 @@ class ConnectClusters:
         path, worker = _path(name), self._worker(cluster)
         try:
             info = await worker.read(path, dict, TIMEOUT_S)
-            try:
-                status = await worker.read(f"{path}/status", dict, TIMEOUT_S)
-            except WorkerError as error:
-                if error.status != HTTPStatus.NOT_FOUND:
-                    raise
-                status = {}  # a connector that was just created has no status yet
         except WorkerError as error:
-            raise _refused(worker, error, name) from None
+            if error.worker_status != HTTPStatus.BAD_REQUEST or not _UNUSABLE_IN_NAME.search(name):
+                raise
+            hint = "It cannot show or change a connector with / \\ or % in its name, although it lists it"
+            raise HttpError(error.status, f"{error}. {hint}") from None
+        try:
+            status = await worker.read(f"{path}/status", dict, TIMEOUT_S)
+        except WorkerError as error:
+            if error.worker_status != HTTPStatus.NOT_FOUND:
+                raise
+            status = {}  # a connector that was just created has no status yet
         return {"info": info, "status": status}
 
     async def choices(self, cluster: str, chosen: str) -> NewConnector:
         """The plugins of a cluster, and the settings of the one that is `chosen`. Raises HttpError."""
         worker = self._worker(cluster)
-        try:
-            plugins = await worker.read("/connector-plugins", list, TIMEOUT_S)
-            path = _path(chosen, "connector-plugins")
-            known = await worker.read(f"{path}/config", list, TIMEOUT_S) if chosen else []
-        except WorkerError as error:
-            raise _refused(worker, error) from None
+        plugins = await worker.read("/connector-plugins", list, TIMEOUT_S)
+        known = await worker.read(f"{_path(chosen, 'connector-plugins')}/config", list, TIMEOUT_S) if chosen else []
         names = [PluginView(str(each["class"]), str(each.get("type")), str(each.get("version"))) for each in plugins]
         return NewConnector(cluster, names, chosen, [_known_setting(each) for each in known])
 
@@ -242,10 +241,7 @@ class ConnectClusters:
             return Effect(title=f"Delete the connector {name}", button="Delete", losses=losses, name=name)
         elif action == "forget" and connector.state == "STOPPED":
             worker = self._worker(connector.cluster)
-            try:
-                offsets = (await worker.read(f"{_path(name)}/offsets", dict, TIMEOUT_S)).get("offsets") or []
-            except WorkerError as error:
-                raise _refused(worker, error) from None
+            offsets = (await worker.read(f"{_path(name)}/offsets", dict, TIMEOUT_S)).get("offsets") or []
             loss = f"It loses its offsets in {count_text(len(offsets), 'partition')}, and begins like a new connector."
             return Effect(
                 title=f"Begin {name} again", button="Forget the offsets", losses=[loss], basis=offsets, name=name
@@ -262,26 +258,18 @@ class ConnectClusters:
         body: Mapping[str, object] | None = None,
         hide: Callable[[str], str] | None = None,
     ) -> None:
-        worker = self._worker(cluster)
         try:
-            await worker.send(method, path, CHANGE_TIMEOUT_S, body, hide)
+            await self._worker(cluster).send(method, path, CHANGE_TIMEOUT_S, body, hide)
         except WorkerError as error:
-            if not error.status:
-                error = WorkerError(f"{error}. See whether the change was made before you repeat it")
-            raise _refused(worker, error) from None
+            if error.worker_status:
+                raise
+            raise HttpError(error.status, f"{error}. See whether the change was made before you repeat it") from None
 
     def _worker(self, cluster: str) -> Worker:
         worker = self._workers.get(cluster)
         if worker is None:
             raise HttpError(HTTPStatus.NOT_FOUND, f"connect.url does not name {cluster}")
         return worker
-
-
-def _refused(worker: Worker, error: WorkerError, connector: str = "") -> HttpError:
-    reason = f"Kafka Connect at {worker.name} {error}"
-    if error.status == HTTPStatus.BAD_REQUEST and _UNUSABLE_IN_NAME.search(connector):
-        reason += ". It cannot show or change a connector with / \\ or % in its name, although it lists it"
-    return HttpError(HTTPStatus.BAD_GATEWAY, reason)
 
 
 def _check_new_name(name: str) -> None:

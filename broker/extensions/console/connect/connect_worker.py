@@ -11,6 +11,7 @@ from http import HTTPStatus
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
+from millstream.broker.network.http import HttpError
 from millstream.broker.network.http_client import exchange
 from millstream.broker.platform.blocking_http import system_tls
 from millstream.broker.text.hosts import basic_authorization, split_login
@@ -36,14 +37,12 @@ REASON_CHARACTERS_MAX = 4_000
 T = TypeVar("T", dict[str, Any], list[Any])
 
 
-class WorkerError(Exception):
-    """The worker did not answer, or refused the request. The message is for the user.
+class WorkerError(HttpError):
+    """The worker did not answer, or refused the request. `worker_status` is that of its answer, and 0 without one."""
 
-    `status` is that of the answer, and 0 without one."""
-
-    def __init__(self, message: str, status: int = 0) -> None:
-        super().__init__(message)
-        self.status = status
+    def __init__(self, worker: Worker, problem: str, worker_status: int = 0) -> None:
+        super().__init__(HTTPStatus.BAD_GATEWAY, f"Kafka Connect at {worker.name} {problem}")
+        self.worker_status = worker_status
 
 
 class Worker:
@@ -78,12 +77,12 @@ class Worker:
                 answer = await self.send("GET", path, timeout_s)
                 break
             except WorkerError as error:
-                if error.status != HTTPStatus.CONFLICT or clock() > ends_s:
+                if error.worker_status != HTTPStatus.CONFLICT or clock() > ends_s:
                     raise
             # After each change, Connect's workers rebalance their connectors and refuse requests. Wait, and ask again.
             await asyncio.sleep(REBALANCE_PAUSE_S)
         if not isinstance(answer, kind):
-            raise WorkerError("did not answer like Kafka Connect. See connect.url")
+            raise WorkerError(self, "did not answer like Kafka Connect. See connect.url")
         return answer
 
     async def send(
@@ -102,10 +101,10 @@ class Worker:
             async with asyncio.timeout(timeout_s), self._requests:
                 status, content = await self._exchange(method, self._path + path, sent)
         except TimeoutError:
-            raise WorkerError(f"did not answer within {timeout_s:.0f} seconds") from None
+            raise WorkerError(self, f"did not answer within {timeout_s:.0f} seconds") from None
         except OSError as error:
             reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
-            raise WorkerError(f"cannot be reached: {reason}") from None
+            raise WorkerError(self, f"cannot be reached: {reason}") from None
         try:
             answer = await asyncio.to_thread(json.loads, content) if content.strip() else None
         except ValueError:
@@ -119,7 +118,7 @@ class Worker:
                 status = HTTPStatus.CONFLICT
             if status == HTTPStatus.CONFLICT and ("rebalance" in reason or "stale" in reason):
                 reason = "its workers are dividing the connectors. Try again in a few seconds"
-            raise WorkerError(f"refused the request: {reason}", status)
+            raise WorkerError(self, f"refused the request: {reason}", status)
         return answer
 
     async def _exchange(self, method: str, path: str, body: bytes) -> tuple[int, bytes]:

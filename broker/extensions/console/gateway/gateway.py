@@ -24,7 +24,7 @@ class Gateway:
         services = sources.services
         self._sources = sources
         self._logins = HttpLogins(services, "console", is_needed=needs_login(services.config))
-        self._connect_clusters = ConnectClusters(services.config.connect_url)
+        self._connectors = ConnectClusters(services.config.connect_url)
         self.can_change = services.config.admin_console_changes_enable
         self.memory = sources.memory
         self.slices = PageSlices()
@@ -39,7 +39,7 @@ class Gateway:
     async def log_in(self, request: HttpRequest) -> Visitor:
         """The user who sent `request`. Raises HttpError if a login is needed, and the request has no valid one."""
         try:
-            session, sources = await self._logins.session(request), self._sources
+            session = await self._logins.session(request)
         except HttpError as error:
             if "authorization" in request.headers and request.headers.get("sec-fetch-dest") == "empty":
                 # This is the script of an open page. With a challenge, the browser would hold the response back.
@@ -47,5 +47,5 @@ class Gateway:
                 raise HttpError(error.status, reason) from None
             raise
         return Visitor(
-            sources.services, session, sources.ask_registry, self._connect_clusters, self._schemas, self._throttles
+            self._sources, session, self._connectors, self._schemas, self._throttles, request.has_client_left
         )

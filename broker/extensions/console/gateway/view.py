@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from http import HTTPStatus
 
 from millstream.broker.config import BrokerConfig, parse_super_users, topic_value
 from millstream.broker.config.definition import Value
@@ -18,6 +19,7 @@ from millstream.broker.extensions.console.gateway.permissions import (
 from millstream.broker.extensions.http_logins import plain_users
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import NO_LEADER, BrokerRegistration, MetadataImage, TopicImage
+from millstream.broker.network.http import HttpError
 from millstream.broker.security import (
     ALTER_CLUSTER,
     DESCRIBE_CLUSTER,
@@ -94,6 +96,12 @@ class ClusterView:
         assert permission.resource is Resource.TOPIC
         self._permissions.require(permission, name)
         return self._services.metadata.image.topic(name)
+
+    def existing_topic(self, name: str) -> TopicImage:
+        topic = self.topic(name)
+        if topic is None:
+            raise HttpError(HTTPStatus.NOT_FOUND, f"there is no topic {name}")
+        return topic
 
     def topic_with_id(self, topic_id: bytes, permission: Permission = DESCRIBE_TOPIC) -> TopicImage | None:
         topic = self._services.metadata.image.topics_by_id.get(topic_id)

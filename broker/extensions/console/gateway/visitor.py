@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -14,7 +14,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.extensions.admin.console_access import needs_login
 from millstream.broker.extensions.admin.own_node import OwnNode, connect_to_any
-from millstream.broker.extensions.admin.sources import CallRegistry
+from millstream.broker.extensions.admin.sources import CallRegistry, MetricsSources
 from millstream.broker.extensions.console.connect.connect_clusters import ConnectClusters
 from millstream.broker.extensions.console.gateway.blocking_client import BlockingClient
 from millstream.broker.extensions.console.gateway.permissions import Permissions, permissions_for
@@ -53,26 +53,27 @@ class Visitor:
 
     def __init__(
         self,
-        services: Services,
+        sources: MetricsSources,
         session: Session,
-        registry: CallRegistry | None,
         connectors: ConnectClusters,
         schemas: SchemaCache,
         throttles: Throttles,
+        has_client_left: Callable[[], bool],
     ) -> None:
-        self._services = services
+        self._services = services = sources.services
         self._session = session
-        self._registry = registry
+        self._registry = sources.ask_registry
         self._connectors = connectors
         self._throttles = throttles
         self._permissions = Permissions(services, session)
+        self.has_client_left = has_client_left
         self.principal = session.principal
         # None if the console needs no login.
         self.user = session.principal.removeprefix("User:") if needs_login(services.config) else None
         # Equal for two visits that may see the same.
         self.access: object = session.principal, session.client_host, services.metadata.image.acls
         self.may, self.require = self._permissions.may, self._permissions.require
-        self.schemas = schemas if registry is None else _CheckedSchemas(schemas, self._permissions)
+        self.schemas = schemas if self._registry is None else _CheckedSchemas(schemas, self._permissions)
         self.view = ClusterView(services, self._permissions)
 
     async def permitted(self, items: Sequence[T], permission: Permission, name_field: str) -> list[T]:

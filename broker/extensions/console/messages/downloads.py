@@ -20,22 +20,20 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Itera
 from contextlib import aclosing, closing
 from functools import partial
 from http import HTTPStatus
-from itertools import accumulate, groupby
 from typing import NamedTuple
 
-from millstream.broker.client.producer import size_of
 from millstream.broker.event_loop.background import in_interruptible_worker
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.contents import DECODING, Content, Format, read_content, read_side
-from millstream.broker.extensions.console.messages.found_records import FoundRecord, Search
+from millstream.broker.extensions.console.messages.found_records import FoundRecord, Search, in_blocks
 from millstream.broker.extensions.console.messages.messages import MESSAGES_MAX, MessageQuery, Messages, ranges_of
-from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.messages.topic_reader import TopicReader
 from millstream.broker.extensions.console.parameters import Parameters, download_query, one_of, whole_number
 from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.extensions.console.rendering.times import time_text
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
+from millstream.broker.partition import IsolationLevel
 from millstream.broker.record_files.csv_rows import CSV_COLUMNS
 from millstream.broker.record_files.json_export import json_lines
 from millstream.broker.record_files.templates import Block, Decoded
@@ -54,26 +52,22 @@ HELD_BYTES = 3
 # How long a download waits for another one to end, and for the transactions that were open at its request.
 SLOT_WAIT_S = 10.0
 TRANSACTION_WAIT_S, TRANSACTION_POLL_S = 2.0, 0.1
-# How often a leader is asked for offsets before the download is refused.
-OFFSET_ATTEMPTS_MAX = 4
 # Excel reads a CSV file as UTF-8 only if it begins with this mark.
 BYTE_ORDER_MARK = "\ufeff"
 _LINE_BREAK = re.compile(r"[\r\n][ \t\r\n]*")
 _DOCUMENTS = (Format.JSON, Format.AVRO, Format.PROTOBUF)
 
-ReadPage = Callable[[MessageQuery], Awaitable[Messages]]
+ReadPage = Callable[[Visitor, TopicImage, MessageQuery], Awaitable[Messages]]
 
 
 class Download:
     """One file. `begin` sets `name`, and adds to `warnings`."""
 
-    def __init__(
-        self, visitor: Visitor, topic: TopicImage, parameters: Parameters, has_client_left: Callable[[], bool]
-    ) -> None:
+    def __init__(self, visitor: Visitor, topic: TopicImage, parameters: Parameters) -> None:
         """Raises HttpError."""
         visitor.require(READ_TOPIC, topic.name)
         self._file = _FILES[one_of(parameters, "type", _FILES, "json")]
-        self._topic, self._parameters, self._has_client_left = topic, parameters, has_client_left
+        self._visitor, self._topic, self._parameters = visitor, topic, parameters
         self._query = query = download_query(parameters)
         self._partitions = [each.partition for each in topic.partitions if query.partition in (None, each.partition)]
         if not self._partitions:
@@ -125,7 +119,7 @@ class Download:
             self.warnings += await asyncio.to_thread(query.condition.check)
         if query.time_ms is not None and query.offset is not None:
             self.warnings.append("The offset is not used, because there is also a time.")
-        offsets = partial(self._reader.offsets, self._partitions, attempts_max=OFFSET_ATTEMPTS_MAX)
+        offsets = partial(self._reader.offsets, self._partitions, isolation=query.isolation)
         if query.is_committed_only and not given.get("committed"):
             await self._wait_for_transactions()
         if query.before and query.since:
@@ -133,7 +127,7 @@ class Download:
             both = sorted(ends.keys() & since.keys() & query.before.keys())
             return {each: range(since[each], min(query.before[each], ends[each])) for each in both}
         if query.before or query.since or given.get("count"):
-            return self._ranges_of(await read_page(query))
+            return self._ranges_of(await read_page(self._visitor, self._topic, query))
         ends = await offsets(LATEST)
         firsts = await offsets(EARLIEST if query.time_ms is None else query.time_ms)
         least = (query.offset or 0) if query.time_ms is None else 0
@@ -142,14 +136,9 @@ class Download:
 
     async def _wait_for_transactions(self) -> None:
         """An open transaction hides all later messages of its partition. If it stays open, the file is partial."""
-
-        async def high_watermarks(client: TopicClient) -> dict[int, int] | None:
-            found = await client.offsets(self._partitions, LATEST)
-            return None if client.notes else found
-
-        hidden = await self._reader.retry(high_watermarks, OFFSET_ATTEMPTS_MAX)
+        hidden = await self._reader.offsets(self._partitions, LATEST, IsolationLevel.READ_UNCOMMITTED)
         for _ in range(round(TRANSACTION_WAIT_S / TRANSACTION_POLL_S)):
-            stable = await self._reader.offsets(list(hidden), LATEST, OFFSET_ATTEMPTS_MAX)
+            stable = await self._reader.offsets(list(hidden), LATEST, IsolationLevel.READ_COMMITTED)
             if not (hidden := {each: end for each, end in hidden.items() if stable[each] < end}):
                 return
             await asyncio.sleep(TRANSACTION_POLL_S)
@@ -176,7 +165,7 @@ class Download:
             offset = wanted.start
             while offset < wanted.stop:
                 # Without a search, the next write shows whether the client has left.
-                if query.is_search and self._has_client_left():
+                if query.is_search and self._visitor.has_client_left():
                     raise HttpError(HTTPStatus.BAD_REQUEST, "the client has closed the connection")
                 first, fetched = await self._reader.fetch(partition, offset, wanted.stop)
                 if wanted.start < offset < first:
@@ -223,14 +212,8 @@ def _json_lines(
             return None
         return list(map(partial(decode_one, side), block.data(side), block.records.headers))
 
-    records = RecordColumns.of(each.record for each in found)
-    # Compressed records can be far larger than a response, so each block has about the size of a part.
-    sizes = accumulate(size_of(each.record) for each in found)
-    start = 0
-    for _, group in groupby(size // PART_BYTES for size in sizes):
-        end = start + len(list(group))
-        yield json_lines(Block(topic.name, found[0].partition, records[start:end], len(topic.partitions)), decode_all)
-        start = end
+    for records in map(RecordColumns.of, in_blocks(found, PART_BYTES)):
+        yield json_lines(Block(topic.name, found[0].partition, records, len(topic.partitions)), decode_all)
 
 
 def _csv_lines(topic: TopicImage, found: Sequence[FoundRecord], query: MessageQuery, known: Schemas) -> Iterator[bytes]:

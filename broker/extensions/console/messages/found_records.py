@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence, Set
+from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
-from millstream.broker.client.consumer import AbortedRecords
+from millstream.broker.client.consumer import AbortedRecords, complete_batches
 from millstream.broker.client.producer import size_of
 from millstream.broker.event_loop.background import in_interruptible_worker
 from millstream.broker.extensions.console.messages.condition import Condition, Selector
@@ -15,13 +15,7 @@ from millstream.broker.schemas.values.decoding import SchemaCache, Schemas, Unan
 from millstream.broker.schemas.values.framing import SchemaUse, schema_names
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.fetch import AbortedTransaction
-from millstream.protocol.records import (
-    RECORD_BATCH_HEADER_SIZE,
-    Compression,
-    Record,
-    read_batch_header,
-    read_records,
-)
+from millstream.protocol.records import Compression, Record, read_batch_header, read_records
 
 # Limit of the size of a batch after decompression.
 BATCH_BYTES_MAX = 16 * 1024 * 1024
@@ -149,12 +143,11 @@ def find_records(
     part = Part(end, first, len(data))
     select = None if selection.condition is None else selection.condition.selector(selection.schemas)
     aborted = AbortedRecords(fetched.aborted or ())
-    position = 0
-    while position + RECORD_BATCH_HEADER_SIZE <= len(data) and part.next_offset < end:
-        header = read_batch_header(data, position)
+    for position, _ in complete_batches(data):
         is_full = part.size_bytes - len(data) + part.examined * RECORD_OBJECT_BYTES > PART_BYTES_MAX
-        if is_full or position + header.size_bytes > len(data) or (count_max and len(part.found) >= count_max):
+        if is_full or part.next_offset >= end or (count_max and len(part.found) >= count_max):
             break
+        header = read_batch_header(data, position)
         part.base_offset = min(part.base_offset, header.base_offset)
         transaction = Transaction.ABORTED if aborted.contain(data, position, header) else None
         if header.is_transactional and fetched.aborted is None:
@@ -172,11 +165,23 @@ def find_records(
                 if header.compression is not Compression.NONE:
                     part.size_bytes += sum(map(size_of, batch))
         part.next_offset = max(first, header.next_offset)
-        position += header.size_bytes
-    if not position:
-        # The response has no complete batch: there is nothing more to read.
+    if not any(complete_batches(data)):  # there is nothing more to read
         part.next_offset = end
     return part
+
+
+def in_blocks(found: Iterable[FoundRecord], bytes_max: int) -> Iterator[list[Record]]:
+    """The records in blocks of up to `bytes_max`, or of one larger record. A small response can unpack to many."""
+    block: list[Record] = []
+    size_bytes = 0
+    for each in found:
+        size_bytes += (own_bytes := size_of(each.record))
+        if block and size_bytes > bytes_max:
+            yield block
+            block, size_bytes = [], own_bytes
+        block.append(each.record)
+    if block:
+        yield block
 
 
 def _add(

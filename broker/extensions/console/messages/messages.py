@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from heapq import heapify, heappop, heappush
 from itertools import islice
@@ -183,13 +184,10 @@ async def read_messages(
     found_bytes_max: int = SEARCH_BYTES_MAX,
 ) -> Messages:
     """A search ends early when the messages that it has found take `found_bytes_max`."""
-    client = TopicClient(topic, connect)
-    try:
+    with closing(TopicClient(topic, connect)) as client:
         reading = _Reading(client, query, has_client_left, schemas, found_bytes_max)
         await reading.begin(topic)
         await reading.run()
-    finally:
-        client.close()
     shown = reading.merge()
     known = await schemas.load(topic.name, schema_names(each.record for each in shown))
     return await asyncio.to_thread(reading.result, shown, known)
@@ -197,11 +195,8 @@ async def read_messages(
 
 async def read_record(topic: TopicImage, partition: int, offset: int, connect: Connect) -> Record | None:
     """The record at `offset`. None if it is gone, or if the partition cannot be read. Raises HttpError."""
-    client = TopicClient(topic, connect)
-    try:
+    with closing(TopicClient(topic, connect)) as client:
         fetched = await client.fetch_within_quota(partition, offset)
-    finally:
-        client.close()
     part = await asyncio.to_thread(find_records, fetched or Fetched(b""), partition, offset, offset + 1, Selection())
     return part.found[0].record if part.found else None
 
@@ -374,15 +369,14 @@ class _Reading:
     def result(self, shown: Sequence[FoundRecord], schemas: Schemas) -> Messages:
         """The page with the messages that `merge` returned."""
         query = self._query
-        before = {scan.partition: scan.high for scan in self._scans}
-        since = {scan.partition: scan.low for scan in self._scans}
+        before = {scan.partition: scan.low for scan in self._scans}
+        since = {scan.partition: scan.high for scan in self._scans}
+        # The next page begins with the messages that were found, but did not fit into this one.
         for scan in self._scans:
-            if query.is_newest:
-                since[scan.partition] = before[scan.partition]
-                before[scan.partition] = scan.found[0].record.offset + 1 if scan.found else scan.low
-            else:
-                before[scan.partition] = since[scan.partition]
-                since[scan.partition] = scan.found[0].record.offset if scan.found else scan.high
+            if scan.found and query.is_newest:
+                before[scan.partition] = scan.found[0].record.offset + 1
+            elif scan.found:
+                since[scan.partition] = scan.found[0].record.offset
         has_older = any(before[scan.partition] > scan.start for scan in self._scans)
         has_newer = any(since[scan.partition] < scan.end for scan in self._scans)
         if self._is_cut and not query.is_search and len(shown) < query.count:

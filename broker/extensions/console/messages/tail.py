@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from itertools import accumulate
 
+from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.found_records import RECORD_OBJECT_BYTES, FoundRecord, Search
 from millstream.broker.extensions.console.messages.message_section import gap_mark, message_row
 from millstream.broker.extensions.console.messages.messages import BYTES_MAX, MessageQuery, present
@@ -24,10 +25,9 @@ from millstream.broker.extensions.console.messages.positions import Bookmark
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.rendering.html import join
 from millstream.broker.extensions.console.rendering.layout import as_sentence
-from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
-from millstream.broker.schemas.values.decoding import SchemaCache, Schemas
+from millstream.broker.schemas.values.decoding import Schemas
 from millstream.broker.schemas.values.framing import schema_names
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
@@ -84,28 +84,25 @@ class _News:
 
 
 async def follow(
+    visitor: Visitor,
+    topic: TopicImage,
     find_topic: Callable[[], Awaitable[TopicImage | None]],
     query: MessageQuery,
     bookmark: Bookmark | None,
-    connect: Connect,
-    has_client_left: Callable[[], bool],
-    schemas: SchemaCache,
     bytes_max: Callable[[], int],
 ) -> AsyncIterator[bytes]:
-    """Without a `bookmark`, it begins at `query.since`, or else at the end."""
+    """Without a `bookmark`, it begins at `query.since`, or else at the end. `find_topic` is called for each poll."""
     clock = asyncio.get_running_loop().time
-    follower = _Follower(query, bookmark, connect, schemas)
+    follower = _Follower(visitor, topic, query, bookmark)
     sent_status, idle = FOLLOWING, 0
     try:
-        while not has_client_left():
-            began, news, status = clock(), _News(), "The topic was deleted."
-            if (topic := await find_topic()) is not None:
-                status = await follower.poll(topic, news, bytes_max())
-            if topic is not None and (news.found or news.gaps):
-                known = await schemas.load(topic.name, schema_names(each.record for each in news.found))
+        while not visitor.has_client_left():
+            began, news, status, html = clock(), _News(), "The topic was deleted.", ""
+            if (present := await find_topic()) is not None:
+                status = await follower.poll(present, news, bytes_max())
+            if news.found or news.gaps:
+                known = await visitor.schemas.load(topic.name, schema_names(each.record for each in news.found))
                 html = await asyncio.to_thread(_rows, topic.name, news, query, known)
-            else:
-                html = ""
             idle = 0 if html or follower.has_advanced or status != sent_status else idle + 1
             if not idle:
                 sent_status = status
@@ -126,20 +123,17 @@ async def follow(
 class _Follower:
     """The offsets up to which a browser has all messages, or marks for them. A new partition begins at offset 0."""
 
-    def __init__(self, query: MessageQuery, bookmark: Bookmark | None, connect: Connect, schemas: SchemaCache) -> None:
+    def __init__(self, visitor: Visitor, topic: TopicImage, query: MessageQuery, bookmark: Bookmark | None) -> None:
         self._query = query
-        self._connect = connect
-        self._schemas = schemas
+        self._client = TopicClient(topic, visitor.connect)
+        self._search = Search(topic.name, query.selection, visitor.schemas)
         self._topic_id, positions = bookmark or (b"", query.since or None)
         self._positions = dict(positions or {})
         self._begins_at_end = positions is None
         self._sent = dict(self._positions)
-        self._client: TopicClient | None = None
-        self._search: Search | None = None
 
     def close(self) -> None:
-        if self._client is not None:
-            self._client.close()
+        self._client.close()
 
     @property
     def has_advanced(self) -> bool:
@@ -151,11 +145,8 @@ class _Follower:
 
     async def poll(self, topic: TopicImage, news: _News, bytes_max: int) -> str:
         """Add to `news` what was written since the last poll. Returns the status for the user."""
-        if self._client is None or self._client.topic is not topic or self._client.notes:
-            # Use a new client at the start, after the topic's metadata has changed, and after a failed request.
-            self.close()
-            self._client = TopicClient(topic, self._connect)
         client, query = self._client, self._query
+        client.renew(topic)
         wanted = [each.partition for each in topic.partitions if query.partition in (None, each.partition)]
         ends = await client.offsets(wanted, LATEST, query.isolation)
         if self._topic_id not in (b"", topic.topic_id):
@@ -191,7 +182,6 @@ class _Follower:
     async def _read(self, client: TopicClient, ends: dict[int, int], news: _News, bytes_max: int) -> None:
         """Read the partitions in turns, up to `BYTES_MAX`. Quiet ones come first, so that busy ones hide none."""
         positions, bytes_left = self._positions, BYTES_MAX
-        search = self._search = self._search or Search(client.topic.name, self._query.selection, self._schemas)
         waiting = deque(sorted(ends, key=lambda each: ends[each] - positions[each]))
         while waiting and bytes_left > 0:
             partition = waiting.popleft()
@@ -199,7 +189,7 @@ class _Follower:
             fetched = await client.fetch(partition, first)
             if fetched is None or not fetched.data:
                 continue
-            part = await search.find(fetched, partition, first, ends[partition])
+            part = await self._search.find(fetched, partition, first, ends[partition])
             end = positions[partition] = min(part.next_offset, ends[partition])
             if part.notes or part.examined + part.markers < end - first:
                 news.add_gap(Gap.UNREADABLE if part.notes else Gap.COMPACTED, partition, first, end)

@@ -5,25 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TypeVar
 
-from millstream.broker.client.requests import list_offsets_request
+from millstream.broker.client.requests import CONSUMER_REPLICA, list_offsets_request
 from millstream.broker.extensions.console.gateway.quotas import QuotaUsedUp
 from millstream.broker.extensions.console.messages.found_records import Fetched
 from millstream.broker.extensions.console.rendering.layout import as_sentence
-from millstream.broker.handler_support.end_offsets import (
-    CONSUMER,
-    LIST_OFFSETS_VERSION,
-    PARTITIONS_PER_REQUEST,
-    Connect,
-)
+from millstream.broker.handler_support.end_offsets import LIST_OFFSETS_VERSION, PARTITIONS_PER_REQUEST, Connect
 from millstream.broker.metadata import NO_LEADER, TopicImage
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import IsolationLevel
 from millstream.protocol import Request, Response
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
-from millstream.protocol.messages.list_offsets import (
-    ListOffsetsResponse,
-)
+from millstream.protocol.messages.list_offsets import ListOffsetsResponse
 
 # The last version that identifies topics by name.
 FETCH_VERSION = 12
@@ -46,6 +39,12 @@ class TopicClient:
     def close(self) -> None:
         for peer in self._peers.values():
             peer.close()
+
+    def renew(self, topic: TopicImage) -> None:
+        """Start again with new connections, if `topic` is newer metadata or a request has failed."""
+        if topic is not self.topic or self.notes:
+            self.close()
+            self.topic, self._peers, self._lost, self.notes = topic, {}, set(), []
 
     async def offsets(
         self,
@@ -95,7 +94,7 @@ class TopicClient:
     async def _fetch(self, partition: int, offset: int, isolation: IsolationLevel) -> Fetched | None:
         wanted = FetchPartition(partition=partition, fetch_offset=offset, partition_max_bytes=FETCH_BYTES)
         request = FetchRequest(
-            replica_id=CONSUMER,
+            replica_id=CONSUMER_REPLICA,
             max_bytes=FETCH_BYTES,
             isolation_level=isolation,
             topics=[FetchTopic(topic=self.topic.name, partitions=[wanted])],

@@ -21,6 +21,8 @@ from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE
 # How often a step is tried while leaders move, with growing pauses.
 ATTEMPTS_MAX = 10
 PAUSE_S, PAUSE_S_MAX = 0.2, 5.0
+# A download asks for offsets before its response begins, so that step is tried less often.
+OFFSET_ATTEMPTS_MAX = 4
 
 T = TypeVar("T")
 
@@ -36,16 +38,14 @@ class TopicReader:
     def close(self) -> None:
         self._client.close()
 
-    async def offsets(
-        self, partitions: Sequence[int], timestamp: int, attempts_max: int = ATTEMPTS_MAX
-    ) -> dict[int, int]:
+    async def offsets(self, partitions: Sequence[int], timestamp: int, isolation: IsolationLevel) -> dict[int, int]:
         """Like `TopicClient.offsets`, with every partition."""
 
         async def ask(client: TopicClient) -> dict[int, int] | None:
-            found = await client.offsets(partitions, timestamp, self._isolation)
+            found = await client.offsets(partitions, timestamp, isolation)
             return found if len(found) == len(partitions) else None
 
-        return await self.retry(ask, attempts_max)
+        return await self.retry(ask, OFFSET_ATTEMPTS_MAX)
 
     async def fetch(self, partition: int, offset: int, end: int) -> tuple[int, Fetched]:
         """Batches from `offset` on, or from the first offset that retention has left. Returns that offset, too."""
@@ -76,9 +76,7 @@ class TopicReader:
             topic = self._visitor.view.topic_with_id(self._client.topic.topic_id)
             if topic is None:
                 raise HttpError(HTTPStatus.NOT_FOUND, "a topic was deleted")
-            if self._client.topic is not topic or self._client.notes:  # leaders have changed, or one did not answer
-                self._client.close()
-                self._client = TopicClient(topic, self._visitor.connect)
+            self._client.renew(topic)
             if (result := await step(self._client)) is not None:
                 return result
         reason = " ".join(self._client.notes).rstrip(".") or "the last messages cannot be read"

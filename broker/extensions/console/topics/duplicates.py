@@ -10,20 +10,26 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from functools import partial
 from http import HTTPStatus
 
+from millstream.broker.client.consumer import complete_batches
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.new_records import NewRecord, NewRecords
-from millstream.broker.client.resumable_producer import next_batch
 from millstream.broker.event_loop.task_failures import note_failure
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.console.cluster.cluster_views import DuplicateProgress
 from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_TOPIC_SETTINGS
 from millstream.broker.extensions.console.gateway.quotas import Usage
 from millstream.broker.extensions.console.gateway.visitor import Visitor
-from millstream.broker.extensions.console.messages.found_records import Fetched, Part, Selection, find_records
+from millstream.broker.extensions.console.messages.found_records import (
+    Fetched,
+    Part,
+    Selection,
+    find_records,
+    in_blocks,
+)
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.messages.topic_reader import TopicReader
 from millstream.broker.extensions.console.operations import run_operation
@@ -47,7 +53,7 @@ from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
 from millstream.broker.text.printing import count_text
 from millstream.protocol import KafkaError
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
-from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, Compression, Record, read_batch_header
+from millstream.protocol.records import Compression, Record, read_batch_header
 
 logger = logging.getLogger(__name__)
 
@@ -232,29 +238,16 @@ class _Duplicate:
 
 def _read(fetched: Fetched, partition: int, first: int, end: int) -> tuple[Part, list[list[Record]], Compression]:
     """The batches to write. Call it on a thread: a small response can have a million records."""
-    part = find_records(fetched, partition, first, end, Selection())
-    records = [found.record for found in part.found if found.transaction is None]
-    return part, list(_batches(records)), _compression(fetched)
-
-
-def _batches(records: list[Record]) -> Iterator[list[Record]]:
-    start = 0
-    while batch := next_batch(records, start, BATCH_BYTES):
-        yield batch
-        start += len(batch)
+    part = find_records(fetched, partition, first, end, Selection(is_committed_only=True))
+    return part, list(in_blocks(part.found, BATCH_BYTES)), _compression(fetched)
 
 
 def _compression(fetched: Fetched) -> Compression:
     """The codec with which to write the duplicate: that of the first compressed batch in `fetched`.
 
     Without compression, a message could be larger than the topic allows."""
-    position, data = 0, fetched.data
-    while position + RECORD_BATCH_HEADER_SIZE <= len(data):
-        header = read_batch_header(data, position)
-        if header.compression is not Compression.NONE:
-            return header.compression
-        position += header.size_bytes
-    return Compression.NONE
+    codecs = (read_batch_header(fetched.data, position).compression for position, _ in complete_batches(fetched.data))
+    return next((each for each in codecs if each is not Compression.NONE), Compression.NONE)
 
 
 def duplicate_form(topic: str) -> Html:
