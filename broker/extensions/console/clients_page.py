@@ -14,11 +14,12 @@ from millstream.broker.extensions.console.parameters import Parameters
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
     NONE,
+    check_box,
     found_line,
     labelled,
+    list_page,
     nothing,
     number,
-    page,
     problems,
     size,
     spaced,
@@ -48,25 +49,17 @@ async def clients_view(visitor: Visitor, query: Parameters) -> ClientsView:
 
 def clients_page(view: ClientsView, query: Parameters) -> Html:
     fields = [labelled(label, text_field(name, value=query.get(name))) for name, label in _FIELDS.items()]
-    nodes = element("input", type="checkbox", name="nodes", value="true", checked=query.get("nodes") == "true")
+    nodes = check_box("nodes", "Nodes too", checked=query.get("nodes") == "true")
     shown = len(view.clients)
-    return page(
+    return list_page(
         "Clients",
-        element("h1", "Clients"),
-        element(
-            "form",
-            *fields,
-            element("label", nodes, "Nodes too", class_="check"),
-            element("button", "Show"),
-            class_="bar",
-        ),
+        element("form", *fields, nodes, element("button", "Show"), class_="bar"),
         problems([*view.missing, *view.notes]),
         found_line(shown, view.found, "client", view.missing if shown == view.found else ()),
         element("div", table(_COLUMNS, map(_row, view.clients)), class_="clients")
         if view.clients
         else nothing("There is no such client.", is_partial=bool(view.missing)),
         element("p", "Bytes, requests and throttle times are those of the last minute.", class_="quiet"),
-        section="clients",
     )
 
 

@@ -240,23 +240,20 @@ def _read(lines: Iterable[Lines], parse: Parser, partitions: int) -> Records:
 def _naming_the_line() -> Iterator[None]:
     try:
         yield
-    except InvalidLine as error:
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {error.number}: {error}") from None
+    except (InvalidLine, TooOld, UnknownPartition) as error:
+        advice = f". {_CHOOSE}" if isinstance(error, UnknownPartition) else ""
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {error.number}: {error}{advice}") from None
 
 
 def _send(client: Client, topic: str, records: Records, wish: Wish, origin: Origin | None) -> int:
     """Returns how many messages were written. Nothing is sent if one is too old, or if its partition is unknown."""
     producer = Import(client, topic, wish, send_bytes_max=FIRST_SEND_BYTES)
     producer.placement.origin = origin
-    try:
+    with _naming_the_line():
         records = _Packed(NewRecords, map(producer.placement.place, records))
         for block in records:
             producer.retention.add(block)
         producer.retention.end()
-    except TooOld as error:
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {error.number}: {error}") from None
-    except UnknownPartition as error:
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {error.number}: {error}. {_CHOOSE}") from None
     try:
         for block in records:
             producer.add_all(block)
