@@ -268,14 +268,25 @@ const follow = document.getElementById("follow");
 if (follow) {
   const SHOWN_MAX = 500;
   const SETTLE_MS = 2000;
+  // A browser has only six connections to a node, and one must stay free for pages.
+  const WINDOWS_MAX = 5;
+  const WAIT_MS = 3000;
+  const windows = new BroadcastChannel("following");
+  const windowId = Math.random();
+  // The other windows that have connected after this one, and are still connected.
+  const later = new Set();
   const list = document.getElementById("list");
   const summary = document.getElementById("summary");
   const text = follow.textContent;
   const cut = note("note", "gap", `Only the newest ${SHOWN_MAX} rows stay in this list.`);
   const address = plain(follow.dataset.events);
   let events;
-  const stop = (status) => {
+  const disconnect = () => {
     events.close();
+    windows.postMessage([windowId, false]);
+  };
+  const stop = (status) => {
+    disconnect();
     events = undefined;
     follow.textContent = text;
     follow.removeAttribute("aria-pressed");
@@ -324,6 +335,8 @@ if (follow) {
   };
   const start = () => {
     events = new EventSource(address);
+    later.clear();
+    windows.postMessage([windowId, true]);
     follow.textContent = "Stop following";
     follow.setAttribute("aria-pressed", "true");
     events.onmessage = (event) => {
@@ -347,8 +360,16 @@ if (follow) {
     events.onopen = () => (summary.textContent = "Waiting for new messages.");
     settle(events);
   };
-  // A browser has only six connections to a node, so a tab in the background gives its connection up.
-  document.addEventListener("visibilitychange", () => events && (events.close(), document.hidden || start()));
+  // A tab in the background gives its connection up. Visible windows take turns if they are too many.
+  document.addEventListener("visibilitychange", () => events && (disconnect(), document.hidden || start()));
+  windows.onmessage = ({ data: [id, isConnected] }) => {
+    if (isConnected) later.add(id);
+    else later.delete(id);
+    const current = events;
+    if (!current || current.readyState === EventSource.CLOSED || later.size < WINDOWS_MAX) return;
+    disconnect();
+    setTimeout(() => events === current && !document.hidden && start(), WAIT_MS);
+  };
   follow.hidden = false;
   follow.addEventListener("click", () => (events ? stop("Paused. Following continues where it stopped.") : start()));
 }

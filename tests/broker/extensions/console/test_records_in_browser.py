@@ -132,6 +132,21 @@ def test_more_tabs_follow_than_a_browser_has_connections(cluster, console, tab, 
             assert each.evaluate("document.querySelectorAll('#list > *').length") == 1
 
 
+def test_more_visible_windows_follow_than_a_browser_has_connections(cluster, console, topic):
+    cluster.create_topic(topic)
+    with closing(Tab()) as browser:
+        windows = [f"page.context().pages()[{number}]" for number in range(1, 8)]
+        for window in windows:
+            browser.run("page.context().newPage().then((opened) => opened.setDefaultTimeout(60_000))")
+            browser.run(f"{window}.goto(%s).then(() => {{}})", f"{console.url}/topics/{topic}")
+            browser.run(f"{window}.getByText(%s).click()", FOLLOW)
+        write(cluster, topic, ["for all"])
+
+        for window in windows:
+            browser.run(f"{window}.locator('#list summary').getByText('for all').waitFor()")
+            assert browser.run(f"{window}.locator('#list > *').count()") == 1
+
+
 def test_compaction_during_a_pause_gets_a_mark(cluster, console, tab, topic):
     cluster.create_topic(topic, configs={"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0})
     tab.open(f"{console.url}/topics/{topic}")
