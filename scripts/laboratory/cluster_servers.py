@@ -53,9 +53,9 @@ class ClusterServers:
             node.wait_until_ready(self.size)
         return time.monotonic() - began
 
-    def stop(self) -> float:
-        """Stop one node after another. Returns the total time in seconds."""
-        return sum(node.stop() for node in self.nodes)
+    def stop(self) -> None:
+        for node in self.nodes:
+            node.stop()
 
     def kill(self) -> None:
         for node in self.nodes:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import compileall
 import os
-import select
 import signal
 import subprocess
 import sys
@@ -61,7 +60,7 @@ class UnderTest(Protocol):
     def load_options(self) -> dict[str, str]: ...
     def prepare(self) -> None: ...
     def start(self) -> float: ...
-    def stop(self) -> float: ...
+    def stop(self) -> None: ...
     def kill(self) -> None: ...
     def topic_bytes(self, topic: str) -> int: ...
     def resident_mb(self) -> float: ...
@@ -149,29 +148,26 @@ class Server:
         except (ClientError, KafkaError):
             return False
 
-    def stop(self) -> float:
-        """Stop the broker with SIGTERM. Returns the seconds until it has exited."""
-        return self._end(signal.SIGTERM)
+    def stop(self) -> None:
+        self._end(signal.SIGTERM)
 
     def kill(self) -> None:
         self._end(signal.SIGKILL)
 
-    def _end(self, how: signal.Signals) -> float:
+    def _end(self, how: signal.Signals) -> None:
         process, self.process = self.process, None
         if process is None:
-            return 0.0
-        began = time.monotonic()
+            return
         assert self._log is not None
         process.send_signal(how)
-        has_ended = process.poll() is not None or _has_ended(process.pid, STOP_TIMEOUT_S)
-        seconds = time.monotonic() - began
-        if not has_ended:
+        try:
+            process.wait(STOP_TIMEOUT_S)
+        except subprocess.TimeoutExpired:
             process.kill()
-        process.wait()
-        self._log.close()
-        if not has_ended:
-            raise BenchError(f"{self.label} did not exit within {STOP_TIMEOUT_S:.0f} s after {how.name}")
-        return seconds
+            process.wait()
+            raise BenchError(f"{self.label} did not exit within {STOP_TIMEOUT_S:.0f} s after {how.name}") from None
+        finally:
+            self._log.close()
 
     def log_text(self) -> str:
         return (self.directory / "server.log").read_text(errors="replace")
@@ -218,17 +214,6 @@ class Server:
         if self.process is None:
             return 0
         return int(Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()[field])
-
-
-def _has_ended(pid: int, timeout_s: float) -> bool:
-    """Wait for the process to exit. More precise than `Popen.wait` with a timeout, which polls every 50 ms."""
-    descriptor = os.pidfd_open(pid)
-    try:
-        poller = select.poll()  # select() takes only descriptors below 1024
-        poller.register(descriptor, select.POLLIN)
-        return bool(poller.poll(timeout_s * 1000))
-    finally:
-        os.close(descriptor)
 
 
 class Millstream(Server):
