@@ -62,7 +62,10 @@ def deliver(client: Producer, topic: str, records: Iterable[dict[str, Any]]) -> 
 def delivery_error(client: Producer, topic: str, **record: Any) -> KafkaError:
     """Returns the broker's error for a record that it must refuse."""
     errors: list[KafkaError | None] = []
-    client.produce(topic, on_delivery=lambda error, message: errors.append(error), **record)
+    try:
+        client.produce(topic, on_delivery=lambda error, message: errors.append(error), **record)
+    except KafkaException as refusal:  # librdkafka's own thread already has the topic's error from Metadata
+        return refusal.args[0]
     assert client.flush(DEADLINE_S) == 0
     assert errors[0] is not None, "the record was accepted"
     return errors[0]
