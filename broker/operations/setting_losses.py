@@ -120,8 +120,9 @@ class Loss:
         else:
             text = f"{self.topic} loses {f'{self.certain:,}' if self.certain else 'none'} {total} now."
         if self.next_offsets:
+            next_go = "one goes" if self.next_offsets == 1 else f"{self.next_offsets:,} go"
             text += (
-                f" Retention deletes whole segments, so the next {self.next_offsets:,} go in "
+                f" Retention deletes whole segments, so the next {next_go} in "
                 f"{duration_text(self.next_ms / 1000)} at the earliest."
             )
         if self.unknown_partitions:

@@ -10,7 +10,7 @@ from millstream.broker.client.configs import Alterations
 from millstream.broker.client.offsets import available_offsets, first_offsets, offset_ranges, segment_reports
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.requests import delete_records_request
-from millstream.broker.operations.setting_losses import Comparison, count_losses
+from millstream.broker.operations.setting_losses import Comparison, Loss, count_losses
 from millstream.broker.operations.settings import plan_settings
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.list_offsets import EARLIEST_LOCAL
@@ -124,3 +124,9 @@ def test_plan_says_when_a_segment_with_a_new_record_goes(node, topic):
 
     assert "loses none of its 4 offsets now" in plan.counts[0] and "next 4 go in 20 h" in plan.counts[0]
     assert not plan.deleting and node.read(topic) == "abcd"
+
+
+def test_sentence_names_one_next_offset_in_the_singular():
+    loss = Loss("orders", offsets=1, next_offsets=1, next_ms=20 * HOUR_MS)
+
+    assert loss.sentence().endswith("so the next one goes in 20 h at the earliest.")
