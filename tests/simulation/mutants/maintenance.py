@@ -86,7 +86,7 @@ def controller_names_no_partitions(patch: pytest.MonkeyPatch) -> None:
 MUTANTS = (
     Mutant(stops_do_not_wait_for_followers, "stop_one"),
     Mutant(stops_below_the_minimum_do_not_wait, "stop_one_after_another", settings={"min.insync.replicas": "3"}),
-    Mutant(stops_wait_only_for_earlier_records, "stop_controller", first_seed=36),
+    Mutant(stops_wait_only_for_earlier_records, "stop_with_a_late_record"),
     Mutant(elections_need_no_handover, "elect_preferred"),
     Mutant(one_refusal_is_a_death, "restart_proxy", "transparent", first_seed=4),
     Mutant(proxies_are_not_noticed, "restart_proxy", "sidecars"),

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import pytest
@@ -14,18 +15,18 @@ from millstream.broker.node import node, storage
 from millstream.broker.partition import replica_files, truncation
 from millstream.broker.partition.replica_files import ReplicaFiles
 from millstream.wal import Journal
+from simulation.scenarios.operator import LostDirectoriesScenario, OperatorScenario
 
 
 @dataclass(frozen=True, slots=True)
 class OperatorMutant:
-    """`deeds` are those with which the bug has an effect, and `violated` is part of the error message. It is found soon
+    """The bug has an effect in the `scenario` of a seed, and `violated` is part of the error message. It is found soon
     after `first_seed`."""
 
     mutate: Callable[[pytest.MonkeyPatch], None]
-    deeds: tuple[str, ...]
+    scenario: Callable[[int], OperatorScenario]
     violated: str
     first_seed: int = 0
-    settings: Mapping[str, str] | None = None
 
 
 def _followers_truncate_committed_records(patch: pytest.MonkeyPatch) -> None:
@@ -64,17 +65,22 @@ def refused_starts_begin_a_metadata_log(patch: pytest.MonkeyPatch) -> None:
 MUTANTS = (
     OperatorMutant(
         logs_that_lost_their_end_count_as_complete,
-        ("cut_segments",),
+        partial(
+            OperatorScenario,
+            deeds=("cut_segments",),
+            settings={"flush": "os", "log.flush.offset.checkpoint.interval.ms": "600000"},
+        ),
         "never decreases",
-        settings={"flush": "os", "log.flush.offset.checkpoint.interval.ms": "600000"},
     ),
     OperatorMutant(
         missing_directories_count_as_complete,
-        ("remove_partitions",),
+        LostDirectoriesScenario,
         "every acknowledged record is on every in sync replica",
-        first_seed=230,
     ),
     OperatorMutant(
-        refused_starts_begin_a_metadata_log, ("move_metadata_away",), "a refused start changes no file", first_seed=5
+        refused_starts_begin_a_metadata_log,
+        partial(OperatorScenario, deeds=("move_metadata_away",)),
+        "a refused start changes no file",
+        first_seed=5,
     ),
 )

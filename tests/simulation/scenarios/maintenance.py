@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from random import Random
 
 from millstream.protocol.errors import ErrorCode
@@ -206,6 +207,31 @@ class MaintenanceScenario(Scenario):
             other.pause()
             self.world.after(pause_s, other.resume)
         self._stop([stopped])
+
+    def _stop_with_a_late_record(self) -> None:
+        """A record arrives after the followers have caught up, and before the controller has moved the leadership.
+
+        The other tasks rarely hit that moment. This one is scripted, and not among the random `TASKS`."""
+        controller = next(node for node in self.cluster.running_nodes if node.quorum and node.quorum.is_leader)
+        leader, partition = next(
+            (broker, partition)
+            for broker in self.cluster.running
+            for partition in PARTITIONS
+            if broker is not controller and broker.leads(*partition)
+        )
+        process, lifecycle = leader.process, leader.node._failover._lifecycle
+        self.world.network.slowness = 1  # the record must arrive within the pause
+        self.faults.record(f"latencies are the usual ones, and {leader} is asked to stop")
+        leader.ask_to_stop()
+        self.world.run_until(lambda: lifecycle.wants_shut_down, within_s=30, what="the followers catch up")
+        self.faults.record(f"{controller} pauses, and {leader} receives a large record")
+        controller.pause()
+        self.world.after(min(PAUSES_S), controller.resume)
+        name = f"late-{len(self._producers)}"
+        context = replace(self._context(), bootstrap=[self.cluster.bootstrap[leader.node_id - 1]])
+        self._producers.append(BurstProducer(name, context, [partition], acks=1, value_bytes=LINK_BYTES_PER_S))
+        self._finish(self._producers[-1].run())
+        self.world.poll_until(lambda: process.is_dead, within_s=30, what="the node stops")
 
     def _stop_one_after_another(self) -> None:
         first, second = self.rng.sample(self.cluster.running, 2)

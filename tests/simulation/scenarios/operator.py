@@ -12,16 +12,25 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Callable, Coroutine, Mapping
+from random import Random
 from typing import Any
 
 from millstream.protocol.errors import ErrorCode
-from simulation.clients import Address, Disconnected, admin_add_voter, admin_remove_voter
+from simulation.clients import (
+    Address,
+    ClientContext,
+    Disconnected,
+    IdempotentProducer,
+    admin_add_voter,
+    admin_remove_voter,
+)
 from simulation.faults.disk_operator import DEEDS, RARE_DEEDS, DiskOperator
 from simulation.invariants.last_seen import has_vote
 from simulation.machines.broker import DATA_DIRECTORY, SimulatedBroker
 from simulation.machines.world import SimulationStuck
-from simulation.scenarios.scenario import Outcome, Scenario
-from simulation.workloads.long_outages import start_patient_clients
+from simulation.scenarios.scenario import HEALED_WITHIN_S, READY_WITHIN_S, Outcome, Scenario
+from simulation.workloads.long_outages import TOPIC, start_patient_clients
+from simulation.workloads.workload import RunningClients
 
 OUTAGES_MAX = 3
 DEEDS_MAX = 3
@@ -32,6 +41,8 @@ RESTARTS_S = (0.3, 1.0, 3.0)
 # The operator checks the nodes in this interval, and gives up after so many times.
 INSPECTION_S = 4.0
 INSPECTIONS_MAX = 20
+# Long enough for the other nodes to elect a controller, and to fence the late node.
+LATE_START_S = 10.0
 REMOVED_VOTE_SHARE = 0.15
 FLUSHES = ("commit", "commit", "os")
 # One of this many seeds has `flush=interval`, and syncs nothing unless it must.
@@ -215,6 +226,46 @@ class OperatorScenario(Scenario):
             return True
         self.world.run_for(1)
         return repair()
+
+
+class LostDirectoriesScenario(OperatorScenario):
+    """A scripted outage: all nodes are killed. A leader and one follower lose their directory, and start first.
+
+    The only client is a producer. A consumer that waits for lost records would end the run before the last checks."""
+
+    def _settings(self) -> dict[str, str]:
+        # Without a checkpoint of its high watermark, only the missing directory shows that a replica has lost records.
+        return {**super()._settings(), "replica.high.watermark.checkpoint.interval.ms": "600000"}
+
+    def _run(self) -> None:
+        world, cluster = self.world, self.cluster
+        cluster.start()
+        self.checker.watch()
+        world.run_until(cluster.is_ready, within_s=READY_WITHIN_S, what="the cluster starts")
+        self._write_records()
+        brokers = sorted(cluster.brokers.values(), key=lambda broker: not broker.leads(TOPIC, 0))
+        *damaged, complete = brokers
+        self.faults.record("kill -9 of all nodes")
+        self._held.update(brokers)
+        for broker in brokers:
+            broker.kill()
+        for broker in damaged:
+            assert self._operator.delete_partitions(broker, [f"{TOPIC}-0"]), f"{complete} has all records"
+            self._start(broker)
+        world.run_for(LATE_START_S)
+        self._start(complete)
+        self._repair()
+        self._check_end()
+
+    def _write_records(self) -> None:
+        context = ClientContext(self.cluster.bootstrap, self.history, Random(self.rng.getrandbits(64)))
+        producer = IdempotentProducer("p", context, [(TOPIC, 0)], pause_s=0.1)
+        clients = RunningClients(self.cluster, [producer], TOPIC, partitions=1, replicas=3)
+        clients.start()
+        self.world.run_for(1)
+        clients.stop()
+        self._wait_for(clients)
+        self.world.poll_until(self.cluster.is_quiet, within_s=HEALED_WITHIN_S, what="the replicas agree")
 
 
 def _damaged_partitions(broker: SimulatedBroker) -> list[str]:

@@ -22,6 +22,11 @@ def test_maintenance_loses_and_repeats_no_record(seed):
 
 
 @pytest.mark.exhaustive
+def test_stop_loses_and_repeats_no_record_that_arrives_after_the_followers_have_caught_up():
+    MaintenanceScenario(0, tasks=["stop_with_a_late_record"], proxies=["none"]).run()
+
+
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.mutate.__name__)
 def test_simulation_detects_the_mutant(mutant, monkeypatch):
     mutant.mutate(monkeypatch)

@@ -6,7 +6,7 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 
 from simulation.mutants.operator import MUTANTS, OperatorMutant
-from simulation.scenarios.operator import OperatorScenario, run_operator_seed
+from simulation.scenarios.operator import LostDirectoriesScenario, run_operator_seed
 
 SEEDS_PER_TEST = 2
 MUTANT_SEEDS_MAX = 40
@@ -28,6 +28,11 @@ def test_complete_replica_leads_and_committed_metadata_stay(seed: int) -> None:
 
 
 @pytest.mark.exhaustive
+def test_records_stay_when_the_only_node_with_their_directory_starts_last() -> None:
+    LostDirectoriesScenario(0).run()
+
+
+@pytest.mark.exhaustive
 def test_runs_with_the_same_seed_are_identical() -> None:
     assert run_operator_seed(3) == run_operator_seed(3)
 
@@ -38,7 +43,7 @@ def test_simulation_detects_the_mutant(mutant: OperatorMutant, monkeypatch: pyte
     mutant.mutate(monkeypatch)
     for seed in range(mutant.first_seed, mutant.first_seed + MUTANT_SEEDS_MAX):
         try:
-            OperatorScenario(seed, deeds=mutant.deeds, settings=mutant.settings).run()
+            mutant.scenario(seed).run()
         except AssertionError as error:
             if mutant.violated in str(error):
                 return
