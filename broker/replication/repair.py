@@ -395,7 +395,7 @@ def read_replica(partition: Partition, offset: int, end_offset: int) -> ReadRepl
         raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, f"{log} ends at offset {log.journalled_end_offset}")
     if (damage := log.segments[log.segments.index_of(offset)].damage_at(offset)) is not None:
         return ReadReplicaResponse(error_code=ErrorCode.CORRUPT_MESSAGE, damage_end_offset=damage.end_offset)
-    read = log.read(offset, max_bytes=READ_BYTES_MAX, max_offset=end_offset)
+    read = log.read(offset, max_bytes=READ_BYTES_MAX, max_offset=end_offset, uses_trust=False)
     aborted = log.aborted_transactions(offset, read.end_offset) if read.records else []
     ended = sorted([each for each in aborted if each.last_offset < read.end_offset], key=lambda each: each.last_offset)
     return ReadReplicaResponse(

@@ -2,7 +2,8 @@
 
 Most clients verify no checksum, so a read does. It skips only the batches that were just checked (trusted_ranges.py).
 
-No checksum covers the base offset, the length and the leader epoch, so a reader would believe wrong ones.
+No checksum covers the base offset, the length and the leader epoch, so a reader would believe wrong ones. A follower
+would even store them. So a follower that catches up and a repair rely on no earlier check.
 
 | a batch | is confirmed by |
 |---|---|
@@ -32,7 +33,7 @@ _HEADER = Struct(">qiibI2xi")  # base offset, length, leader epoch, magic, check
 
 
 def confirmed_bytes(
-    log: CheckedLog, segment: Segment, position: int, offset: int, max_bytes: int
+    log: CheckedLog, segment: Segment, position: int, offset: int, max_bytes: int, uses_trust: bool = True
 ) -> tuple[int, int, bytes]:
     """Returns size, end offset and first header of the confirmed batches that a read of `offset` finds at `position`.
 
@@ -50,7 +51,7 @@ def confirmed_bytes(
     trusted, limit = segment.trusted(), position + max_bytes
     header = disk.pread_cached(segment.log_path, RECORD_BATCH_HEADER_SIZE, position)
     # If the batch begins after `offset`, the search may have passed a damaged one.
-    known = trusted.end_from(position) if int.from_bytes(header[:8]) <= offset else None
+    known = trusted.end_from(position) if uses_trust and int.from_bytes(header[:8]) <= offset else None
     end, end_offset = known or (position, offset)
     if known is None or end < min(limit, size_bytes):
         end, end_offset = _confirmed_end(segment, ExpectedSegment.of(log, segment), position, end, end_offset, limit)

@@ -59,7 +59,13 @@ class BatchFile(Protocol):
 
 
 def read(
-    log: CheckedLog, offset: int, max_bytes: int, end_offset: int, at_least_one_batch: bool, stored_bytes_min: int
+    log: CheckedLog,
+    offset: int,
+    max_bytes: int,
+    end_offset: int,
+    at_least_one_batch: bool,
+    stored_bytes_min: int,
+    uses_trust: bool,
 ) -> ReadResult:
     """Read whole batches from `offset` on, see `PartitionLog.read`.
 
@@ -89,7 +95,7 @@ def read(
     # Read before the check, so that a slice is never trusted for longer than the check that it relies on.
     expires_s = segment.trusted().expires_s
     length = min(available, max_bytes)
-    confirmed, next_offset, header = confirmed_bytes(log, segment, position, offset, length)
+    confirmed, next_offset, header = confirmed_bytes(log, segment, position, offset, length, uses_trust)
     # Where the batches end, unless only some of the confirmed ones may be returned.
     known = (position + confirmed, next_offset, header) if confirmed <= length and next_offset <= end_offset else None
     available, length = min(available, confirmed), min(length, confirmed)

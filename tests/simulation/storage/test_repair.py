@@ -9,6 +9,7 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.health.findings import Kind, Severity
+from millstream.broker.log.segments.trusted_ranges import TRUSTED_S
 from millstream.broker.text.topic_names import TRANSACTION_STATE
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
@@ -139,6 +140,19 @@ def test_new_follower_gets_the_right_bytes_from_a_damaged_leader(field):
     cluster.world.close()
 
 
+def test_new_follower_stores_no_header_that_has_changed_since_the_fetch_of_a_consumer():
+    cluster, leader, follower, new = start(CHECKPOINTS, replicas=2)
+    cluster.world.run_for(3)
+    expected = stored(leader)
+    assert fetch(cluster, leader, 0).records
+    flip(leader, 30, "leader epoch")
+
+    add_replica(cluster, leader, follower, new)
+
+    wait_for_bytes(cluster, [leader, follower, new], expected)
+    cluster.world.close()
+
+
 @pytest.mark.parametrize(
     ("field", "offset"),
     mostly_exhaustive([("base offset, lowest bit", 110), ("length, a little", 30), ("leader epoch", 50)]),
@@ -148,12 +162,29 @@ def test_consumer_waits_for_the_repair_of_a_header_below_the_checkpoint(field, o
     cluster.world.run_for(3)
     expected, records = stored(leader), fetch(cluster, leader, offset).records
     path = flip(leader, offset, field)
+    cluster.world.run_for(TRUSTED_S)  # until then, consumers share the check of the first fetch
 
     assert fetch(cluster, leader, offset).error_code == ErrorCode.KAFKA_STORAGE_ERROR
 
     wait_for_bytes(cluster, [leader], expected)
     assert fetch(cluster, leader, offset).records == records
     assert leader.machine.disk.exists(f"{path}.damaged")
+    cluster.world.close()
+
+
+def test_source_of_a_repair_finds_a_header_that_has_changed_since_its_last_read():
+    cluster, leader, *_ = start()
+    # The leader asks this one first.
+    source = cluster.brokers[leader.image.partition(TOPIC, 0).replicas[1]]
+    expected = stored(leader)
+    assert log_of(source).read(0, max_bytes=1 << 20, max_offset=40).end_offset == 40
+    flip(source, 10, "leader epoch")
+    flip(leader, 10)
+
+    [response] = check(cluster, leader)
+
+    assert not response.problem
+    wait_for_bytes(cluster, [leader, source], expected)
     cluster.world.close()
 
 
@@ -259,7 +290,8 @@ def test_consumers_wait_until_the_replica_with_the_right_bytes_is_back():
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("offset", [10, 30])
 def test_records_that_no_replica_has_are_only_removed_when_an_operator_gives_them_up(offset):
-    cluster, leader, follower, new = start(replicas=2)
+    cluster, leader, follower, new = start(CHECKPOINTS, replicas=2)
+    cluster.world.run_for(3)  # until the checkpoint, the new follower would get intact records from memory
     kept = [record for record in leader.records(TOPIC, 0) if not offset <= record.offset < offset + 10]
     flip(leader, offset)
     flip(follower, offset, "checksum")
