@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 
 PACKET_BYTES = 16 * 1024
 STALL_EVERY_S = 3.0
+PAUSE_S_MIN = 0.25
 
 
 class NarrowLink:
@@ -56,9 +57,19 @@ class CrowdedCpu:
         self._bytes_per_s = bytes_per_s
         self._stall_s_max = stall_s_max
         self.busy_until_s = 0.0
+        self._ran_s = self._world.now_s
+        # Start and end of each past time of at least PAUSE_S_MIN without an event-loop iteration.
+        self.pauses: list[tuple[float, float]] = []
         self._stall()
 
+    def was_paused(self, from_s: float, to_s: float) -> bool:
+        """Whether no event-loop iteration has run between these times."""
+        return self._ran_s <= from_s or any(start_s <= from_s and to_s <= end_s for start_s, end_s in self.pauses)
+
     def run_callbacks(self, count: int) -> None:
+        if (now_s := self._world.now_s) - self._ran_s >= PAUSE_S_MIN:
+            self.pauses.append((self._ran_s, now_s))
+        self._ran_s = now_s
         self._spend(count * self._callback_s)
 
     def receive(self, size: int) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from millstream.protocol import TopicPartition
 from simulation.clients.burst_producer import BurstProducer
@@ -10,11 +10,14 @@ from simulation.invariants.run_result import name_of
 from simulation.machines.cluster import SimulatedCluster
 
 # For each partition that a broker leads: the broker, and its role. A leader that resigns and resumes has a new role.
-Leaders = Mapping[TopicPartition, tuple[int, object]]
+Leaders = dict[TopicPartition, tuple[int, object]]
 
 # Counted from the moment at which the load is acknowledged, and the links and disks can have carried it.
 CALM_WITHIN_S = 10.0
 STAYS_CALM_S = 5.0
+SESSION_S = 4.0
+# After a long pause, a node waits for two ticks. An answer must be sent a little earlier to arrive by then.
+ANSWERED_WITHIN_S = 0.45
 
 
 def leaders_of(cluster: SimulatedCluster) -> Leaders:
@@ -27,12 +30,30 @@ def leaders_of(cluster: SimulatedCluster) -> Leaders:
 
 
 def no_leader_changes_in_a_busy_cluster(cluster: SimulatedCluster, before: Leaders) -> str | None:
+    """A node that has woken up alone may resign, but must lead again within a session. `before` gets its new roles."""
     now = leaders_of(cluster)
     for partition, (node_id, role) in before.items():
         leader, present_role = now.get(partition, ("none", None))
-        if present_role is not role:
+        if present_role is role:
+            continue
+        if leader not in (node_id, "none") or not _has_woken_up_alone(cluster, node_id):
             return f"node {node_id} has given up {name_of(partition)}, whose leader is {leader} now"
+        if present_role is not None:
+            before[partition] = node_id, present_role
     return None
+
+
+def _has_woken_up_alone(cluster: SimulatedCluster, node_id: int) -> bool:
+    """Whether a pause of half a session has just ended, and no other node has run to answer this one.
+
+    The node cannot tell that from having been replaced and cut off, see `cluster/node_status.py`."""
+    cpus = {each: node.machine.cpu for each, node in cluster.nodes.items() if node.machine.cpu is not None}
+    own = cpus.pop(node_id, None)
+    return own is not None and any(
+        all(other.was_paused(end_s, end_s + ANSWERED_WITHIN_S) for other in cpus.values())
+        for start_s, end_s in own.pauses
+        if end_s - start_s >= SESSION_S / 2 and cluster.world.now_s - end_s <= SESSION_S
+    )
 
 
 def a_busy_cluster_loses_no_acknowledged_record(

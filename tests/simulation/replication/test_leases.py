@@ -171,6 +171,30 @@ def test_leader_serves_again_when_its_followers_return_before_a_controller(clust
     assert produce(cluster, leader) is ErrorCode.NONE
 
 
+@pytest.mark.parametrize(("pause_s", "resigns"), [(SESSION_S - 1.2, False), (SESSION_S, True)])
+def test_leader_that_wakes_up_before_the_others_resigns_only_after_a_session_and_leads_again(cluster, pause_s, resigns):
+    """Until another node answers, it cannot tell this from having been replaced and cut off."""
+    leader = others(cluster, controller_of(cluster))[0]
+    create_topic(cluster, "three", [leader.node_id, *(each.node_id for each in others(cluster, leader))])
+    cluster.world.run_for(1)
+    before = leader.image.partition("three", 0)
+    leader.pause()
+    cluster.world.run_for(pause_s - 1)
+    for other in others(cluster, leader):
+        other.pause()
+    cluster.world.run_for(1)
+
+    leader.resume()
+    cluster.world.run_for(0.8)
+
+    assert leader.leads("three", 0) is not resigns
+    for other in others(cluster, leader):
+        other.resume()
+    cluster.world.run_until(lambda: leader.leads("three", 0), within_s=0.3)
+    assert produce(cluster, leader, topic="three") is ErrorCode.NONE
+    assert leader.image.partition("three", 0) == before
+
+
 @pytest.mark.parametrize(("others_run", "pause_s", "expected"), [(True, 1, 1), (True, 0.25, 3), (False, 1, 6)])
 def test_client_that_keeps_asking_a_cut_off_node_is_disconnected_if_others_may_serve_it(
     cluster, others_run, pause_s, expected
