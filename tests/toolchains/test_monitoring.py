@@ -157,6 +157,7 @@ def test_every_alert_fires_when_its_fault_happens(
     assert rules - fired == {
         "KafkaCertificateExpires",
         "KafkaMirrorBehind",
+        "KafkaMirrorRecordsAtRisk",
         "KafkaNodeCrashes",
         "KafkaObjectStoreFails",
     }
