@@ -30,13 +30,12 @@ from millstream.broker.tools.cli.output import counted
 
 Stored = Mapping[str, Any]
 
-# The first rows of the README's table: the titles by load and Kafka's side. The worst rate and p99 follow them.
-_README_ROWS = {
-    ("batches", "kafka-durable"): "one node, 8 partitions × 40 events per request",
-    ("shared-linger", "kafka"): "three nodes, 128 senders, librdkafka with its default `linger.ms`",
-    ("java", "kafka"): "one node, Kafka's Java producer with its defaults",
+# The README's table has these loads beside each of Kafka's sides. The worst rate and p99 follow them.
+_README_LOADS = {
+    "shared-linger": "three nodes, 128 senders, librdkafka with its default `linger.ms`",
+    "java": "one node, Kafka's Java producer with its defaults",
 }
-_KAFKA_SIDES = {"kafka": "as shipped", "kafka-durable": "with fsync"}
+_KAFKA_SIDES = {"kafka-durable": "with fsync", "kafka": "as shipped"}
 # A median ratio beyond this factor is reported as a difference, even if a round contradicts it.
 _LARGE_FACTOR = 2
 # The project's targets for three nodes.
@@ -101,7 +100,7 @@ def _headline(stored: Stored) -> str:
 
 
 def _speed(stored: Stored) -> str:
-    rows, noise = [], ""
+    rows, noises = [], {}
     for (name, kafka), title in _readme_rows(stored).items():
         rounds, rate = stored["scenarios"][name], _rate_of(name)
         figures = [
@@ -112,9 +111,9 @@ def _speed(stored: Stored) -> str:
         rows.append(
             [title, figures[0], f"{_KAFKA_SIDES[kafka]}: {figures[1]}", ratio_text(rates), _verdict(rates, p99s)]
         )
-        noise += _noise(rounds, f'"{title}"')
+        noises[name] = _noise(rounds, f'"{title}"')
     titles = ["load", "Millstream", "Kafka", "ratio of rates", "Millstream has"]
-    return f"{_table(titles, rows)}\n{_measured(stored, _RUN)}{noise}\n"
+    return f"{_table(titles, rows)}\n{_measured(stored, _RUN)}{''.join(noises.values())}\n"
 
 
 def _readme_rows(stored: Stored) -> dict[tuple[str, str], str]:
@@ -132,7 +131,7 @@ def _readme_rows(stored: Stored) -> dict[tuple[str, str], str]:
         "rate": min(compared, key=lambda name: median_ratio(name, _rate_of(name))),
         "p99": min(compared, key=lambda name: median_ratio(name, "p99_us")),
     }
-    titles = dict(_README_ROWS)
+    titles = {(name, side): title for side in _KAFKA_SIDES for name, title in _README_LOADS.items()}
     for name in worst.values():
         figures = " and ".join(figure for figure in worst if worst[figure] == name)
         titles.setdefault((name, "kafka"), f"the worst {figures}: {BY_NAME[name].title}")

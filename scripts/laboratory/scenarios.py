@@ -89,6 +89,7 @@ class Scenario:
 
 _ALL = ("durable", "os", "kafka", "kafka-durable", "baseline")
 _OURS = ("durable", "baseline")
+_WITH_FSYNC = ("durable", "kafka", "kafka-durable", "baseline")
 _WITH_SECURE = ("durable", "secure", "kafka", "baseline")
 _WITH_BARE = ("bare", *_WITH_SECURE)
 _events = partial(loads.produce, payload_pattern="events")
@@ -129,7 +130,7 @@ PUBLISHED = (
     ),
     Scenario(
         "java", "`kafka-producer-perf-test` with a payload file",
-        loads.produce_with_java, needs_java=True, writes_much=True,
+        loads.produce_with_java, sides=_WITH_FSYNC, needs_java=True, writes_much=True,
     ),
     Scenario("read", "four consumers that each read all events", loads.read, writes_much=True),
     Scenario(
@@ -164,7 +165,7 @@ PUBLISHED = (
     ),
     Scenario(
         "shared-linger", "`shared` with librdkafka's default, linger.ms=5",
-        partial(_shared, linger_ms=5), cluster=ClusterServers, warm_up_limit_s=25.0,
+        partial(_shared, linger_ms=5), sides=_WITH_FSYNC, cluster=ClusterServers, warm_up_limit_s=25.0,
     ),
     Scenario(
         "spread", "`headline-all` with idempotence and 96 partitions",

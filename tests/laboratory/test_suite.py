@@ -92,9 +92,10 @@ def test_scenario_is_missing_when_a_side_of_the_page_was_not_measured():
 
 def beside_kafka(rate, ours, others_cores=0.0):
     """Rounds in which Millstream has the pairs of rate and p99 in `ours`, and Kafka a rate of 1,000 and 1 ms."""
+    theirs = [(1000, 1000)] * len(ours)
     return {
         side: [{rate: value, "p99_us": p99_us, "others_cores": others_cores} for value, p99_us in turns]
-        for side, turns in {"durable": ours, "kafka": [(1000, 1000)] * len(ours)}.items()
+        for side, turns in {"durable": ours, "kafka": theirs, "kafka-durable": theirs}.items()
     }
 
 
@@ -103,8 +104,13 @@ def test_table_of_the_readme_ends_with_the_loads_that_have_the_worst_rate_and_th
 
     page = table("speed", commits=commits, event=beside_kafka("records_per_s", [(1000, 9e6)]))
 
-    equal, librdkafka, java, worst_rate, worst_p99 = re.findall(r"^\| (.*) \|$", page, re.MULTILINE)[2:]
-    assert "| with fsync: " in equal and "| as shipped: " in librdkafka and "| as shipped: " in java
+    *clients, worst_rate, worst_p99 = re.findall(r"^\| (.*) \|$", page, re.MULTILINE)[2:]
+    assert [re.search(r"(librdkafka|Java).*\| (with fsync|as shipped): ", row).groups() for row in clients] == [
+        ("librdkafka", "with fsync"),
+        ("Java", "with fsync"),
+        ("librdkafka", "as shipped"),
+        ("Java", "as shipped"),
+    ]
     assert worst_rate.startswith(
         "the worst rate: offset commits | 10 per second, p99 0.5 ms | as shipped: 1,000 per second, p99 1 ms | 0.01 |"
     )
