@@ -16,6 +16,7 @@ from millstream.broker.metadata import (
     SentOffsetsRecord,
     stores_sent_offsets,
 )
+from millstream.broker.operations.mirror_settings import shown
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 
@@ -48,7 +49,8 @@ def require_sent_offsets(image: MetadataImage) -> None:
 
 
 def settings_checksum(mirror: Mirror) -> int:
-    return crc32(msgspec.json.encode(sorted(mirror.settings.items())))
+    """Without the secrets, because everybody who may describe the mirror gets it, and could test guesses."""
+    return crc32(msgspec.json.encode(sorted(shown(mirror.settings).items())))
 
 
 def _changed(known: SentOffsets | None, change: SentChange) -> SentOffsets | None:

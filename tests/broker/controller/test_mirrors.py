@@ -305,6 +305,16 @@ def test_progress_of_a_deleted_mirror_frees_no_records_of_a_new_one_with_its_nam
     assert not cluster.image.sent_offsets
 
 
+def test_checksum_of_the_settings_does_not_depend_on_a_password() -> None:
+    cluster, checksums = Cluster(36), set()
+    for name in ("first", "second"):
+        settings = {"bootstrap.servers": "h:1", "mirror.direction": "out", "sasl.password": name}
+        cluster.decide(SetMirror(name, "target", settings, is_new=True))
+        checksums.add(settings_checksum(cluster.image.mirrors[name]))
+
+    assert len(checksums) == 1
+
+
 def test_progress_is_not_stored_while_the_previous_release_may_read_the_metadata() -> None:
     cluster, checksum = sending(level=35)
     with pytest.raises(KafkaError, match="features upgrade"):
