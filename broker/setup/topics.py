@@ -133,9 +133,12 @@ def _plan_existing(
             "cannot be removed"
         )
     if wanted > present:
+        # Compaction that is held back as a loss counts, too, because a later run can accept that loss.
+        policy = texts_of(topic.settings).get("cleanup.policy", "")
+        next_policy = policy if "compact" in policy else changed.get("cleanup.policy")
         growth = None
         with _unless_grown(client, topic, wanted):
-            growth = plan_growth(client, topic.name, wanted, policy=changed.get("cleanup.policy"))
+            growth = plan_growth(client, topic.name, wanted, policy=next_policy)
         if growth is None or not growth.strands_values:
             detail = f"{wanted} partitions (was {present})"
             plan.add(Change("alter", "topic", topic.name, detail), partial(_add_partitions, client, topic, growth))

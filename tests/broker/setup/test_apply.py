@@ -207,6 +207,16 @@ def test_partitions_are_not_added_while_the_end_of_compaction_is_held_back(apply
     assert partitions(broker, topic) == 1 and "would move its keys" in said.err
 
 
+def test_partitions_are_not_added_while_the_start_of_compaction_is_held_back(apply, broker, topic):
+    Path("r.txt").write_text("key:old\nkey:new\n")
+    apply(broker, f"topics: {{{topic}: {{partitions: 1, records: {{file: r.txt, key_separator: ':'}}}}}}")
+
+    said = apply(broker, f"topics: {{{topic}: {{partitions: 2, settings: {{cleanup.policy: compact}}}}}}", code=3)
+
+    assert partitions(broker, topic) == 1
+    assert "would move its keys" in said.err and "--accept-loss" in said.err
+
+
 def test_topic_of_a_registry_is_compacted_by_default(apply, broker):
     assert (
         "create topic _schemas: cleanup.policy=compact"
