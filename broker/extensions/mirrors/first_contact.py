@@ -1,11 +1,13 @@
 """What a mirror checks about the other cluster before it copies.
 
 A mirror can be created while that cluster does not answer. It then has no `source_cluster_id`, and the node that runs
-it makes the checks at the first answer. It copies nothing until they pass.
+it makes the checks at the first answer. It copies nothing until they pass. An outgoing mirror repeats them when
+another cluster answers at its address, such as a centre that was built again.
 """
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Awaitable, Callable
 
 from millstream.broker.controller.mirrors import Change, SetMirror
@@ -18,6 +20,8 @@ from millstream.broker.handler_support import Services
 from millstream.broker.metadata import Mirror
 from millstream.broker.operations.mirror_settings import NO_REGISTRY, MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError
+
+logger = logging.getLogger(__name__)
 
 
 def require_other_cluster(services: Services, settings: MirrorSettings, cluster_id: str) -> None:
@@ -52,10 +56,15 @@ async def adopt_cluster(
     cluster_id: str,
     change: Callable[[Change], Awaitable[object]],
 ) -> None:
-    """Check the cluster that has answered first, and store its id. That restarts the mirror on all nodes.
+    """Check a cluster that is new to the mirror, and store its id. That restarts the mirror on all nodes.
 
     Raises KafkaError or ClientError."""
     await check_other_cluster(services, mirror.name, settings, cluster_id)
     current = services.metadata.image.mirrors.get(mirror.name)
-    if current is not None and current.settings == mirror.settings and not current.source_cluster_id:
-        await change(SetMirror(mirror.name, cluster_id, dict(mirror.settings), is_new=False))
+    if current is None or (current.settings, current.source_cluster_id) != (mirror.settings, mirror.source_cluster_id):
+        return
+    if former_id := mirror.source_cluster_id:
+        logger.warning(
+            "the target of the mirror %s is now cluster %s, instead of %s", mirror.name, cluster_id, former_id
+        )
+    await change(SetMirror(mirror.name, cluster_id, dict(mirror.settings), is_new=False))

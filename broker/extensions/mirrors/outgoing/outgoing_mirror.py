@@ -296,10 +296,10 @@ class Outgoing:
                 self._session.run(self._refreshed, self._groups.offer)
 
     def _may_send_to(self, target: Client) -> bool:
-        """False if the target has answered for the first time, and the mirror restarts with its id."""
+        """False if the target answers for the first time or was replaced, and the mirror restarts with its id."""
         cluster_id = target.retry(lambda: target.metadata([])).cluster_id or ""
         require_other_cluster(self._services, self._settings, cluster_id)
-        if self._mirror.source_cluster_id or not cluster_id:
+        if cluster_id in ("", self._mirror.source_cluster_id):
             return True
         adoption = adopt_cluster(self._services, self._mirror, self._settings, cluster_id, self._change)
         asyncio.run_coroutine_threadsafe(adoption, self._loop).result(ADOPTION_S_MAX)  # noqa: TID251

@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import shutil
 
 import pytest
 from support.exhaustive import mostly_exhaustive
@@ -368,6 +369,20 @@ def test_new_records_wait_when_they_get_the_offsets_of_sent_ones_that_were_lost(
 
     wait_for_retention(site)
     assert site.read(TOPIC).endswith("C")
+
+
+def test_mirror_follows_a_target_that_was_built_again_and_notes_its_id(site, centre, kind):
+    forward(site, centre)
+    former_id = centre.services.cluster_id
+    centre.stop()
+    shutil.rmtree(centre.data)
+    site.write(TOPIC, "C")
+
+    centre.start()
+
+    wait_until(lambda: describe_mirror(site.client, "up").source_cluster_id == centre.services.cluster_id != former_id)
+    wait_until(lambda: TOPIC in centre.services.metadata.image.topics_by_name and centre.read(TOPIC) == "ABC")
+    assert not send_command(site.client, AlterMirror("up", {"linger.ms": "1"}), Outcome).refusals
 
 
 @pytest.mark.exhaustive
