@@ -67,6 +67,7 @@ KNOWN_BUGS = (
     KnownBug("rskafka", "cut-off-node", "early-.*consumer stalled: during", SAME_CELL),
     KnownBug("rskafka", "restart-of-all", "late-.* stalled", OTHER_EVENT),
     KnownBug("rskafka", "reassignment", "late-.* stalled", SAME_CELL),
+    KnownBug("rskafka", "failed-replica", "late-.* stalled: during", OTHER_EVENT),
     # The consumer repeats FindCoordinator without a pause while its coordinator refuses connections.
     KnownBug("kafka-python", "killed-coordinator", "consumer looped: FIND_COORDINATOR", SAME_CELL),
     KnownBug("kafka-python-2.0", "killed-coordinator", "consumer looped: FIND_COORDINATOR", SAME_CELL),
