@@ -64,10 +64,11 @@ KNOWN_BUGS = (
     # This client keeps asking the leader from its first metadata, even after another node has replaced it.
     KnownBug("rskafka", "paused-node", "late-.* stalled", OTHER_EVENT),
     KnownBug("rskafka", "cut-off-node", "late-.* stalled", OTHER_EVENT),
-    KnownBug("rskafka", "cut-off-node", "early-.*consumer stalled: during", SAME_CELL),
     KnownBug("rskafka", "restart-of-all", "late-.* stalled", OTHER_EVENT),
     KnownBug("rskafka", "reassignment", "late-.* stalled", SAME_CELL),
     KnownBug("rskafka", "failed-replica", "late-.* stalled: during", OTHER_EVENT),
+    # A running consumer can stay with a leader that is cut off, until that leader returns.
+    KnownBug("rskafka", "cut-off-node", "early-.*consumer stalled: during", SAME_CELL),
     # The consumer repeats FindCoordinator without a pause while its coordinator refuses connections.
     KnownBug("kafka-python", "killed-coordinator", "consumer looped: FIND_COORDINATOR", SAME_CELL),
     KnownBug("kafka-python-2.0", "killed-coordinator", "consumer looped: FIND_COORDINATOR", SAME_CELL),
@@ -100,9 +101,9 @@ KNOWN_BUGS = (
     KnownBug("platformatic", "killed-coordinator", "ended: .*failed 4 times", SAME_CELL),
     KnownBug("platformatic", "cut-off-node", "ended: .*failed 4 times", SAME_CELL),
     KnownBug("platformatic", "restart-of-all", "ended: .*failed 4 times", SAME_CELL),
-    # It retries a fetch at the new leader, with the session and the epoch of another fetch that is waiting there.
+    # The consumer retries a fetch at the new leader, and reuses the session epoch of another fetch that waits there.
     KnownBug("platformatic", "reassignment", "consumer ended: .*fetch session epoch is invalid", NOT_SEEN),
-    # These pass a temporary error on to the application.
+    # These clients pass a temporary error on to the application.
     KnownBug("sarama", "removed-node", "early-.*consumer ended: dial tcp .*connection refused", SAME_CELL),
     KnownBug("kafka-python", "killed-leader", "consumer ended: KafkaConnectionError", SAME_CELL),
     KnownBug("kafka-python", "killed-coordinator", "consumer ended: KafkaConnectionError", OTHER_EVENT),
