@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 __all__ = ["AsyncCluster", "Cluster", "ClusterError"]
 # scripts/write_docs.py copies it into the chart and the Dockerfile.
-__version__ = "0.14.0"
+__version__ = "0.15.0-dev"
 
 # A checkout has the subpackages beside this folder. Git for Windows and ZIP files turn the links to them into files.
 if os.path.isdir(__path__[0]) and not os.path.isdir(os.path.join(__path__[0], "protocol")):
