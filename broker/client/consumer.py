@@ -13,8 +13,8 @@ from functools import partial
 from millstream.broker.client.client import RETRY_BACKOFF_S, Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import check
-from millstream.broker.client.requests import CONSUMER_REPLICA
 from millstream.broker.platform.real_time import monotonic_s
+from millstream.broker.wire.requests import CONSUMER_REPLICA
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.fetch import (
     AbortedTransaction,

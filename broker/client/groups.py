@@ -10,7 +10,6 @@ from typing import Any
 from millstream.broker.client.client import Client, partitions_in
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import check, ignoring
-from millstream.broker.client.group_history import HISTORY_TAG, Recent, history_in
 from millstream.broker.client.group_members import (
     NEWER_PROTOCOLS,
     Member,
@@ -19,6 +18,7 @@ from millstream.broker.client.group_members import (
     subscribed_topics,
 )
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
+from millstream.broker.wire.group_history import HISTORY_TAG, Recent, history_in
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.committed_offsets import (
     OffsetDeleteRequest,

@@ -11,8 +11,8 @@ import msgspec
 
 from millstream.broker.client.client import Client, partitions_in
 from millstream.broker.client.errors import Unreachable, check
-from millstream.broker.client.requests import CONSUMER_REPLICA, DEBUGGING_REPLICA, list_offsets_request
-from millstream.broker.client.segment_reports import SEGMENTS_TAG, SegmentReport
+from millstream.broker.wire.requests import CONSUMER_REPLICA, DEBUGGING_REPLICA, list_offsets_request
+from millstream.broker.wire.segment_reports import SEGMENTS_TAG, SegmentReport
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.committed_offsets import (
     OffsetCommitRequest,

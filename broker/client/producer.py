@@ -24,7 +24,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import ClientError, InvalidRecord, TimedOut, Unreachable, check
 from millstream.broker.client.new_records import NewRecords
-from millstream.broker.client.requests import produce_request
+from millstream.broker.wire.requests import produce_request
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from millstream.protocol.messages.produce import ACKS_ALL, PartitionProduceResponse, ProduceResponse

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.requests import delete_records_request
+from millstream.broker.wire.requests import delete_records_request
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.topics import DeleteRecordsResponse
 

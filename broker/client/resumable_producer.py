@@ -15,8 +15,8 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.errors import check
 from millstream.broker.client.producer import PRODUCE_BY_NAME_MAX_VERSION, TOO_LARGE, size_of
-from millstream.broker.client.requests import produce_request
 from millstream.broker.client.transactions import describe_producers
+from millstream.broker.wire.requests import produce_request
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, Record, build_batch

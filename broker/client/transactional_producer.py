@@ -17,7 +17,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import TimedOut, check
 from millstream.broker.client.offsets import CommittedOffset
-from millstream.broker.client.requests import produce_request
+from millstream.broker.wire.requests import produce_request
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.committed_offsets import (
     TxnOffsetCommitRequest,

@@ -19,7 +19,7 @@ from contextlib import suppress
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.placement import REPLICAS_MAX_BY_DEFAULT, default_replication_factor
 from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher, settings_of
-from millstream.broker.operations.state_topics import STATE_OF
+from millstream.broker.text.state_topics import STATE_OF
 
 logger = logging.getLogger(__name__)
 

@@ -21,7 +21,7 @@ from millstream.broker.metadata import (
     collision_key,
     topic_name_problem,
 )
-from millstream.broker.operations.state_topics import OWN_DEFAULTS
+from millstream.broker.text.state_topics import OWN_DEFAULTS
 from millstream.broker.text.topic_names import CLUSTER_IS_STARTING, CLUSTER_METADATA
 from millstream.protocol.errors import ErrorCode, KafkaError
 

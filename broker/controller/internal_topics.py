@@ -12,7 +12,7 @@ from millstream.broker.metadata import (
     TRANSACTION_STATE,
     MetadataImage,
 )
-from millstream.broker.operations.state_topics import OWN_DEFAULTS
+from millstream.broker.text.state_topics import OWN_DEFAULTS
 
 
 def internal_topic(name: str, config: BrokerConfig, image: MetadataImage, expected: int = 0) -> NewTopic | None:

@@ -9,7 +9,6 @@ from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from millstream.broker.client.group_history import CHECKED_OFFSETS_MAX, UNCHANGED_MS_MIN, Recent, Unchanged
 from millstream.broker.coordination import Reply
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.classic.group import ClassicGroup, describe
@@ -23,6 +22,7 @@ from millstream.broker.groups.offset_store import OffsetStore
 from millstream.broker.groups.records import DeletedOffset, GroupDecision, GroupLogRecord
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.groups.shard import GroupShard
+from millstream.broker.wire.group_history import CHECKED_OFFSETS_MAX, UNCHANGED_MS_MIN, Recent, Unchanged
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.consumer_groups import DescribedGroup as ConsumerGroupDescription
 from millstream.protocol.messages.groups import (

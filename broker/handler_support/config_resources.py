@@ -38,9 +38,9 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.network.request import RequestContext
-from millstream.broker.operations.state_topics import OWN_DEFAULTS
 from millstream.broker.security import CLUSTER_NAME, Operation, Permission
 from millstream.broker.security import Resource as AclResource
+from millstream.broker.text.state_topics import OWN_DEFAULTS
 from millstream.broker.text.topic_names import topic_name_problem
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import ErrorCode, KafkaError

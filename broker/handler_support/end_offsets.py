@@ -6,12 +6,12 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence
 
-from millstream.broker.client.requests import list_offsets_request
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import NO_LEADER, MetadataImage
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import PartitionTable
+from millstream.broker.wire.requests import list_offsets_request
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST, ListOffsetsResponse
 

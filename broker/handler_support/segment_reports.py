@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from itertools import islice
 
-from millstream.broker.client.segment_reports import ReportedSegment, SegmentReport
 from millstream.broker.log import dated_segment
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import ExpiryClock
+from millstream.broker.wire.segment_reports import ReportedSegment, SegmentReport
 
 
 def segment_report(partition: Partition, clock: ExpiryClock) -> SegmentReport:

@@ -24,8 +24,8 @@ from millstream.broker.handler_support.end_offsets import end_offsets
 from millstream.broker.handler_support.mutation_quota import Mutations
 from millstream.broker.metadata import SCHEMAS, TopicImage, settings_by_node
 from millstream.broker.network.request import RequestContext
-from millstream.broker.operations.state_topics import STATE_OF
 from millstream.broker.security import Operation, Permission, Resource
+from millstream.broker.text.state_topics import STATE_OF
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.topics import (
     CreatePartitionsRequest,

@@ -18,8 +18,8 @@ from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.locating import find_by_name
 from millstream.broker.metadata import is_internal
 from millstream.broker.network.request import RequestContext
-from millstream.broker.operations.state_topics import StateChange, warn_of_change
 from millstream.broker.security import Resource
+from millstream.broker.text.state_topics import StateChange, warn_of_change
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.topics import (

@@ -11,13 +11,13 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from typing import Protocol, TypeVar
 
-from millstream.broker.client.group_history import HISTORY_TAG, history_field
 from millstream.broker.event_loop.slices import Steps, collect
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import authorized_operations, split, visible
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.network.request import RequestContext
 from millstream.broker.security import DESCRIBE_TOPIC, Resource
+from millstream.broker.wire.group_history import HISTORY_TAG, history_field
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import groups as messages
 

@@ -12,11 +12,11 @@ import asyncio
 
 import msgspec
 
-from millstream.broker.client.mirrors import ChangeTopics, Command, DescribeMirrors
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, require
 from millstream.broker.network.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER, CLUSTER_ACTION, DESCRIBE_CLUSTER
+from millstream.broker.wire.mirror_commands import ChangeTopics, Command, DescribeMirrors
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import (
     MirrorChangeRequest,

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from itertools import pairwise
 
-from millstream.broker.client.group_history import EVENTS_MAX, UNCHANGED_MS_MIN, Event, Recent
 from millstream.broker.text.printing import count_text, duration_text
 from millstream.broker.text.topic_names import name_partitions, name_some
+from millstream.broker.wire.group_history import EVENTS_MAX, UNCHANGED_MS_MIN, Event, Recent
 from millstream.protocol import TopicPartition
 
 # The most partitions that a cause lists by name, and the most open transactions that are explained.

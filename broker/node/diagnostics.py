@@ -19,14 +19,14 @@ from millstream.broker.groups import GroupCoordinator
 from millstream.broker.metadata import RESOURCE_TOPIC, SCHEMAS, MetadataDelta, MetadataImage, name_some
 from millstream.broker.metadata_log import RaftQuorum
 from millstream.broker.network import Listener
-from millstream.broker.operations.state_topics import (
+from millstream.broker.partition import Partition, PartitionTable
+from millstream.broker.text.state_topics import (
     STATE_OF,
     WATCHED_SETTINGS,
     StateChange,
     settings_warning,
     warn_of_change,
 )
-from millstream.broker.partition import Partition, PartitionTable
 from millstream.wal import Journal
 
 logger = logging.getLogger(__name__)

@@ -43,11 +43,9 @@ STALLED_AFTER_ERROR_S = 5.0
 PROMPT_S = 2.0
 # How many compiled topic patterns are kept.
 MATCHERS_MAX = 64
-HIDDEN = "(hidden)"
 NO_REGISTRY = "this cluster has no schema registry. Set schema.registry.enable=true on each broker"
 PREFIX = "mirror.topic.prefix"
 TOKEN_URL = "sasl.oauthbearer.token.endpoint.url"
-_SECRET = re.compile(r"pass|secret|jaas|keystore\.key|token|credential|private|user\.info", re.IGNORECASE)
 # Prefixes of the settings of a Kafka client that say how to connect. Others are refused, because they would have no
 # effect.
 _CONNECTION = ("security.protocol", "sasl.", "ssl.")
@@ -345,12 +343,3 @@ def require_known(name: str) -> None:
 
 def _for_client(texts: Mapping[str, str]) -> dict[str, str]:
     return {name: text for name, text in texts.items() if name.startswith(_CONNECTION)}
-
-
-def is_secret(name: str) -> bool:
-    return _SECRET.search(name) is not None
-
-
-def shown(texts: Mapping[str, str]) -> dict[str, str]:
-    """The settings for people, without secrets."""
-    return {name: HIDDEN if is_secret(name) else text for name, text in texts.items()}

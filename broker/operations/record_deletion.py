@@ -16,9 +16,9 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, first_offsets, found_or_end, list_offsets
 from millstream.broker.client.records import delete_records
 from millstream.broker.operations.plan import Plan
-from millstream.broker.operations.state_topics import POLICY
 from millstream.broker.operations.topics import state_in
 from millstream.broker.text.printing import count_text
+from millstream.broker.text.state_topics import POLICY
 from millstream.broker.text.topic_names import name_some
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 

@@ -14,8 +14,8 @@ from millstream.broker.client.client import Client, partitions_in
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import segment_reports
-from millstream.broker.client.segment_reports import SegmentReport
 from millstream.broker.text.topic_names import name_some
+from millstream.broker.wire.segment_reports import SegmentReport
 from millstream.protocol import KafkaError
 
 POLICY, RETENTION, RETENTION_BYTES = "cleanup.policy", "retention.ms", "retention.bytes"

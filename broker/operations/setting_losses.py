@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import available_offsets, found_or_end, offset_ranges, segment_reports
-from millstream.broker.client.segment_reports import SegmentReport
 from millstream.broker.client.sizes import partition_sizes
 from millstream.broker.operations.retention import POLICY, RETENTION, RETENTION_BYTES, Limits, kept_offset, limit_of
 from millstream.broker.text.printing import count_text, duration_text, size_text
+from millstream.broker.wire.segment_reports import SegmentReport
 from millstream.protocol import KafkaError, TopicPartition
 
 # What expires within this time counts as lost by the change. It is the usual interval of the checks of retention.

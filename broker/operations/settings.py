@@ -18,8 +18,8 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.operations.plan import Plan
 from millstream.broker.operations.retention import RETENTION
 from millstream.broker.operations.setting_losses import TIERING, WATCHED, Comparison, count_losses
-from millstream.broker.operations.state_topics import OWN_DEFAULTS, STATE_OF, WATCHED_SETTINGS, settings_warning
 from millstream.broker.text.printing import count_text, with_full_stop
+from millstream.broker.text.state_topics import OWN_DEFAULTS, STATE_OF, WATCHED_SETTINGS, settings_warning
 from millstream.broker.text.topic_names import name_some
 from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ConfigSource, ResourceType

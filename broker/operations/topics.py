@@ -12,8 +12,8 @@ from millstream.broker.client.errors import check, error_of
 from millstream.broker.client.offsets import offset_ranges
 from millstream.broker.client.topics import add_partitions, creatable_topic, create_topics, delete_topics
 from millstream.broker.operations.plan import Plan
-from millstream.broker.operations.state_topics import POLICY, STATE_OF, StateChange, warn_of_change
 from millstream.broker.text.printing import count_text
+from millstream.broker.text.state_topics import POLICY, STATE_OF, StateChange, warn_of_change
 from millstream.broker.text.topic_names import name_some
 from millstream.protocol import KafkaError, TopicPartition
 from millstream.protocol.messages.topics import CreatableTopic, CreatableTopicResult

@@ -27,9 +27,9 @@ import msgspec
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import check
 from millstream.broker.client.quotas import Entity
-from millstream.broker.operations.mirror_settings import is_secret
 from millstream.broker.security import ITERATIONS_MAX, Acl
 from millstream.broker.setup.description import RecordsFile, Setup, SetupError
+from millstream.broker.text.mirror_secrets import is_secret
 from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.messages.internal import (
     SETUP_DIGEST_BYTES,

@@ -6,10 +6,12 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.mirrors import Declared, DeclareMirror, send_command
-from millstream.broker.operations.mirror_settings import DEFINITIONS, is_secret
+from millstream.broker.client.mirrors import Declared, send_command
+from millstream.broker.operations.mirror_settings import DEFINITIONS
 from millstream.broker.setup.description import Mirror, SetupError
 from millstream.broker.setup.plan import Change, Plan, refused_at
+from millstream.broker.text.mirror_secrets import is_secret
+from millstream.broker.wire.mirror_commands import DeclareMirror
 from millstream.protocol.api_keys import PrivateApiKey
 
 _ADDRESS, _DIRECTION = "bootstrap.servers", "mirror.direction"

@@ -15,7 +15,7 @@ from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
 from millstream.broker.client.registry import LEVELS
 from millstream.broker.client.schema_files import SCHEMA_TYPES, schema_request
 from millstream.broker.config import ConfigError
-from millstream.broker.operations.mirror_settings import DEFINITIONS, is_secret, require_known
+from millstream.broker.operations.mirror_settings import DEFINITIONS, require_known
 from millstream.broker.operations.partitioners import Partitioner
 from millstream.broker.record_files.formats import InputFormat
 from millstream.broker.security import (
@@ -51,6 +51,7 @@ from millstream.broker.setup.likely_mistakes import check_acl, check_variables, 
 from millstream.broker.setup.yaml_tree import Node, read_tree
 from millstream.broker.text.amounts import plain_duration
 from millstream.broker.text.files import read_text_file
+from millstream.broker.text.mirror_secrets import is_secret
 from millstream.broker.text.topic_names import is_internal
 
 PARTITIONS_MAX = 2**31 - 1

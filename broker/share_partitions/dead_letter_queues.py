@@ -14,12 +14,12 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
-from millstream.broker.client.requests import produce_request
 from millstream.broker.config import BrokerConfig, topic_value
 from millstream.broker.metadata import NO_LEADER, MetadataPublisher, TopicImage
 from millstream.broker.network import ConnectionPool, PeerConnection, PeerUnreachable
 from millstream.broker.partition import LargeBatches, PartitionTable
 from millstream.broker.platform.clock import Clock
+from millstream.broker.wire.requests import produce_request
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
 from millstream.protocol.records import BatchTooLarge

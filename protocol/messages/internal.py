@@ -182,7 +182,7 @@ class RemoteLogResponse(Response, api=PrivateApiKey.REMOTE_LOG, versions=(0, 0))
 
 
 class MirrorsRequest(Request, api=PrivateApiKey.MIRRORS, versions=(0, 0)):
-    # The command or query about mirrors: a struct from `broker/client/mirrors.py`, encoded as JSON.
+    # The command or query about mirrors: a struct from `broker/wire/mirror_commands.py`, encoded as JSON.
     command: Bytes = b""
 
 

@@ -29,7 +29,8 @@ from support.processes.confluent import consumer, producer, read_partition
 from support.waiting import wait_until
 
 import millstream
-from millstream.broker.client.mirrors import CreateMirror, Outcome, send_command
+from millstream.broker.client.mirrors import Outcome, send_command
+from millstream.broker.wire.mirror_commands import CreateMirror
 
 PARTITIONS = 3
 KEYS = 50

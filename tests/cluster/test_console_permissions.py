@@ -11,8 +11,8 @@ from support.processes.console_cluster import PASSWORD, TIMEOUT_S, SecuredCluste
 from support.processes.raw_client import RawClient
 from support.waiting import wait_until
 
-from millstream.broker.client.group_history import HISTORY_TAG, history_in
 from millstream.broker.security.client import login_with
+from millstream.broker.wire.group_history import HISTORY_TAG, history_in
 from millstream.protocol import ErrorCode
 from millstream.protocol.messages.committed_offsets import (
     OffsetCommitRequest,

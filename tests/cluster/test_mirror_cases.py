@@ -21,12 +21,13 @@ import millstream
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import Alterations, alter_configs, describe_topics_configs
 from millstream.broker.client.consumer import Progress, consume
-from millstream.broker.client.mirrors import AlterMirror, ChangeTopics, DeleteMirror, Outcome, SyncMirror, send_command
+from millstream.broker.client.mirrors import Outcome, send_command
 from millstream.broker.client.offsets import CommittedOffset, commit_each, committed_offsets, list_offsets
 from millstream.broker.client.records import delete_records
 from millstream.broker.client.topics import add_partitions
 from millstream.broker.extensions.mirrors.sync.group_offsets import GroupCopier
 from millstream.broker.operations.mirror_settings import parse_settings
+from millstream.broker.wire.mirror_commands import AlterMirror, ChangeTopics, DeleteMirror, SyncMirror
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 

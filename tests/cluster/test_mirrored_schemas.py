@@ -11,8 +11,8 @@ from support.processes.confluent import create_topic
 from support.processes.ports import free_ports
 
 import millstream
-from millstream.broker.client.mirrors import AlterMirror
 from millstream.broker.tools.cli.app import run
+from millstream.broker.wire.mirror_commands import AlterMirror
 
 pytestmark = pytest.mark.exhaustive
 

@@ -14,8 +14,8 @@ from support.processes.confluent import consumer, create_topic, deliver, deliver
 from support.waiting import wait_until
 
 import millstream
-from millstream.broker.client.mirrors import AlterMirror
 from millstream.broker.tools.cli.app import run
+from millstream.broker.wire.mirror_commands import AlterMirror
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 

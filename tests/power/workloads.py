@@ -11,9 +11,9 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import check
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.records import delete_records
-from millstream.broker.client.requests import produce_request
 from millstream.broker.client.topics import create_topic
 from millstream.broker.client.transactional_producer import TransactionalProducer, encode_records
+from millstream.broker.wire.requests import produce_request
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.produce import ProduceResponse
 from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse

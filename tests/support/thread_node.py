@@ -17,11 +17,11 @@ from millstream.broker.client.comparing import Log
 from millstream.broker.client.errors import check
 from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.records import delete_records
-from millstream.broker.client.requests import produce_request
 from millstream.broker.client.topics import create_topic
 from millstream.broker.client.transactional_producer import TransactionalProducer, encode_records
 from millstream.broker.config import BrokerConfig
 from millstream.broker.node.node import Node
+from millstream.broker.wire.requests import produce_request
 from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
 from millstream.protocol.records import Record, build_batch
 from support.mirrors import connected

@@ -16,7 +16,7 @@ from millstream.broker.metadata import (
     SentOffsetsRecord,
     stores_sent_offsets,
 )
-from millstream.broker.operations.mirror_settings import shown
+from millstream.broker.text.mirror_secrets import shown
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 

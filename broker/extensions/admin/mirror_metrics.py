@@ -8,9 +8,10 @@ from collections.abc import Iterator
 
 import msgspec
 
-from millstream.broker.client.mirrors import DescribeMirrors, MirrorStatus, TopicStatus
+from millstream.broker.client.mirrors import MirrorStatus, TopicStatus
 from millstream.broker.extensions.admin.text_format import family, labels
 from millstream.broker.handler_support import Services
+from millstream.broker.wire.mirror_commands import DescribeMirrors
 
 
 async def read_mirrors(services: Services) -> list[MirrorStatus]:

@@ -9,7 +9,6 @@ import logging
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from millstream.broker.client.requests import CONSUMER_REPLICA
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.handler_support import Services
@@ -18,6 +17,7 @@ from millstream.broker.log import time_in_batch
 from millstream.broker.metadata import NO_LEADER, MetadataImage
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import Partition
+from millstream.broker.wire.requests import CONSUMER_REPLICA
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, peek_batch_header

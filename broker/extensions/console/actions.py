@@ -29,7 +29,7 @@ from millstream.broker.extensions.console.topics.topic_actions import (
     delete_topic,
 )
 from millstream.broker.network.http import HttpError
-from millstream.broker.operations.state_topics import StateChange, warn_of_change
+from millstream.broker.text.state_topics import StateChange, warn_of_change
 
 ACCESS = {
     ("users",): change_user,

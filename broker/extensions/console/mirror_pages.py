@@ -12,9 +12,6 @@ import msgspec
 from millstream.broker.client.mirrors import (
     ACCEPT_LOSS,
     STALLED,
-    ChangeTopics,
-    Command,
-    DescribeMirrors,
     MirrorStatus,
     Outcome,
     PartitionStatus,
@@ -50,6 +47,7 @@ from millstream.broker.metadata.mirrors import MirrorState
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import DESCRIBE_CLUSTER
 from millstream.broker.text.printing import count_text
+from millstream.broker.wire.mirror_commands import ChangeTopics, Command, DescribeMirrors
 from millstream.protocol.messages.internal import MirrorsRequest
 
 ACTIONS = {

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import msgspec
 
-from millstream.broker.client.mirrors import DescribeMirrors, MirrorStatus
+from millstream.broker.client.mirrors import MirrorStatus
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.other_nodes import ask_node
+from millstream.broker.wire.mirror_commands import DescribeMirrors
 from millstream.protocol.messages.internal import MirrorsRequest, MirrorsResponse
 
 ANSWER_TIMEOUT_MS = 5_000

@@ -116,7 +116,7 @@ class RegistryPort:
     async def _copy_new_schemas(self) -> None:
         import msgspec
 
-        from millstream.broker.client.mirrors import CopySchemas
+        from millstream.broker.wire.mirror_commands import CopySchemas
 
         with suppress(KafkaError):  # if the copy fails, the client gets "schema not found"
             await self._services.mirrors(msgspec.json.encode(CopySchemas()))

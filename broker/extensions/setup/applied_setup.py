@@ -28,9 +28,9 @@ from millstream.broker.config.node_settings import SETUP_FILE
 from millstream.broker.metadata import MetadataImage, PublishedSettings, settings_by_node, stores_applied_setups
 from millstream.broker.metadata.applied_setups import key_digest
 from millstream.broker.metadata.rebuilt import is_rebuilt
-from millstream.broker.operations.state_topics import STATE_OF
 from millstream.broker.setup.description import Setting, Setup, Subject, Topic
 from millstream.broker.setup.entries import Key, acl_key, digests_of, entries_of, quota_key, report_entries
+from millstream.broker.text.state_topics import STATE_OF
 from millstream.protocol import KafkaError
 from millstream.protocol.messages.internal import SetupEntry
 from millstream.wal import Filesystem, StorageError, read_checked, write_checked

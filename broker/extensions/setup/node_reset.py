@@ -45,12 +45,12 @@ from millstream.broker.extensions.setup.own_client import OwnConnections, OwnReg
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import SCHEMAS, MetadataImage, is_internal
 from millstream.broker.network import Dispatcher
-from millstream.broker.operations.state_topics import STATE_OF
 from millstream.broker.operations.transactions import abort_all_of_node
 from millstream.broker.setup import Setup, SetupError, read_setup
 from millstream.broker.setup.applying import make_changes, write_records_again
 from millstream.broker.setup.description import Place, User
 from millstream.broker.setup.subjects import Subjects
+from millstream.broker.text.state_topics import STATE_OF
 from millstream.protocol import ErrorCode, KafkaError, TopicIdPartition, TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL, ListedGroup, ListGroupsRequest
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from millstream.broker.client.acls import only
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import Alterations
-from millstream.broker.client.mirrors import DeleteMirror, Outcome, send_command
+from millstream.broker.client.mirrors import Outcome, send_command
 from millstream.broker.client.quotas import comparable, describe_quotas
 from millstream.broker.client.users import describe_users
 from millstream.broker.metadata import MetadataImage
@@ -15,6 +15,7 @@ from millstream.broker.operations.access import AccessChange
 from millstream.broker.operations.settings import SettingsChange
 from millstream.broker.operations.topics import Deletion
 from millstream.broker.setup.description import Setup
+from millstream.broker.wire.mirror_commands import DeleteMirror
 from millstream.protocol.config_numbers import ResourceType
 
 

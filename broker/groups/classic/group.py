@@ -18,11 +18,11 @@ from collections import Counter
 from collections.abc import Iterable
 from enum import StrEnum
 
-from millstream.broker.client.group_history import GroupHistory
 from millstream.broker.coordination import Reply, TimerKey
 from millstream.broker.groups.classic.member import CONSUMER_PROTOCOL_TYPE, Member, Protocols, subscribed_topics
 from millstream.broker.groups.common.member import Membership
 from millstream.broker.groups.records import GroupDecision, GroupLogRecord, GroupRecord, Offsets
+from millstream.broker.wire.group_history import GroupHistory
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, TxnOffsetCommitRequest
 from millstream.protocol.messages.group_records import GroupMetadataValue, MemberMetadata

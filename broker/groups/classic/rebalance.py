@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import logging
 
-from millstream.broker.client.group_history import member_text
 from millstream.broker.coordination import TimerKey
 from millstream.broker.groups.classic.group import ClassicGroup, GroupState, expect_heartbeat, heartbeat_timer
 from millstream.broker.groups.records import GroupDecision, GroupRecord
+from millstream.broker.wire.group_history import member_text
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.group_records import GroupMetadataValue, MemberMetadata
 from millstream.protocol.messages.groups import JoinGroupResponse, JoinGroupResponseMember, SyncGroupResponse

@@ -10,13 +10,13 @@ from enum import StrEnum
 from hashlib import blake2b
 from typing import Any, ClassVar, Generic, Self, TypeAlias, TypeVar
 
-from millstream.broker.client.group_history import GroupHistory, member_text
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.coordination import TimerKey
 from millstream.broker.groups.common.member import LEAVE_FOR_NOW_EPOCH, AssignedMember, Membership, MemberState
 from millstream.broker.groups.common.records import Part, PartRecord, message_classes
 from millstream.broker.groups.records import GroupDecision, GroupLogRecord, Offsets
 from millstream.broker.metadata import TopicImage
+from millstream.broker.wire.group_history import GroupHistory, member_text
 from millstream.protocol import Message
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, TxnOffsetCommitRequest
 

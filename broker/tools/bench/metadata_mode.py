@@ -18,7 +18,6 @@ from collections.abc import Callable
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, check
-from millstream.broker.client.requests import produce_request
 from millstream.broker.client.topics import create_topic, delete_topic
 from millstream.broker.tools.bench.cluster import BenchError, all_leaders, new_client, wait_for_leaders
 from millstream.broker.tools.bench.histogram import LatencyHistogram
@@ -26,6 +25,7 @@ from millstream.broker.tools.bench.load import LoadResult, Second
 from millstream.broker.tools.bench.options import BenchOptions
 from millstream.broker.tools.bench.results import BenchResult, Observer, result_of
 from millstream.broker.tools.bench.stalls import short_interpreter_pauses
+from millstream.broker.wire.requests import produce_request
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.produce import ProduceResponse
 from millstream.protocol.records import Record, build_batch

@@ -21,9 +21,9 @@ import os
 import struct
 import time
 
-from millstream.broker.client.requests import produce_request
 from millstream.broker.tools.bench.batch_series import BatchSeries, key_half
 from millstream.broker.tools.bench.payload import IDENTITY, IDENTITY_BYTES, IDENTITY_HEADER, KEY_BYTES, SEQUENTIAL_KEY
+from millstream.broker.wire.requests import produce_request
 from millstream.checksum import crc32c
 from millstream.protocol import ApiKey, encode
 from millstream.protocol.framing import frame

@@ -10,8 +10,8 @@ from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.groups import GroupDescription, find_group, list_groups
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
 from millstream.broker.client.share_groups import describe_queue, share_offsets
-from millstream.broker.health.group_causes import find_causes
 from millstream.broker.health.groups import REBALANCING, start_text
+from millstream.broker.operations.group_causes import find_causes
 from millstream.broker.text.topic_names import name_some
 from millstream.broker.tools.cli.options import did_you_mean
 from millstream.broker.tools.testing.topic_records import missing_topic

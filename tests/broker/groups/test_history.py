@@ -7,7 +7,9 @@ from types import SimpleNamespace
 from support.groups.heartbeats import HeartbeatClient, settle
 from support.groups.world import REBALANCE_MS, SESSION_MS
 
-from millstream.broker.client.group_history import (
+from millstream.broker.handlers import describe_groups
+from millstream.broker.network.request import RequestContext, Session
+from millstream.broker.wire.group_history import (
     EVENTS_MAX,
     HISTORY_TAG,
     RECENT_MS,
@@ -15,8 +17,6 @@ from millstream.broker.client.group_history import (
     GroupHistory,
     history_in,
 )
-from millstream.broker.handlers import describe_groups
-from millstream.broker.network.request import RequestContext, Session
 from millstream.protocol import ApiKey
 from millstream.protocol.messages.groups import DescribeGroupsRequest, MemberIdentity
 

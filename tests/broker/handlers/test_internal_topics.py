@@ -14,7 +14,7 @@ from millstream.broker.client.share_groups import set_start_offsets, share_offse
 from millstream.broker.client.topics import add_partitions
 from millstream.broker.client.transactions import describe_transaction
 from millstream.broker.metadata import CONSUMER_OFFSETS, SCHEMAS, SHARE_GROUP_STATE, TRANSACTION_STATE
-from millstream.broker.operations.state_topics import settings_warning
+from millstream.broker.text.state_topics import settings_warning
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ResourceType

@@ -4,7 +4,6 @@ from dataclasses import replace
 
 import pytest
 
-from millstream.broker.client.group_history import Event, Recent, Unchanged
 from millstream.broker.health.groups import (
     GroupFacts,
     HeldBack,
@@ -13,6 +12,7 @@ from millstream.broker.health.groups import (
     lag_causes,
     stuck_candidates,
 )
+from millstream.broker.wire.group_history import Event, Recent, Unchanged
 
 ONE, TWO = ("orders", 0), ("orders", 1)
 BUSY = GroupFacts("Stable", False, [[ONE], [TWO]], [ONE, TWO], [], {}, {}, Recent(), {})

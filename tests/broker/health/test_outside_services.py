@@ -25,8 +25,8 @@ from support.tiering.providers import provider_settings
 from support.waiting import DEADLINE_S, wait_until
 
 from millstream.broker.client.errors import check
-from millstream.broker.client.requests import produce_request
 from millstream.broker.client.topics import create_topic
+from millstream.broker.wire.requests import produce_request
 from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
 from millstream.protocol.messages.telemetry import GetTelemetrySubscriptionsRequest, PushTelemetryRequest
 from millstream.protocol.records import Record, build_batch

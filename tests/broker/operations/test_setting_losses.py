@@ -9,9 +9,9 @@ from support.waiting import wait_until
 from millstream.broker.client.configs import Alterations
 from millstream.broker.client.offsets import available_offsets, first_offsets, offset_ranges, segment_reports
 from millstream.broker.client.producer import Producer
-from millstream.broker.client.requests import delete_records_request
 from millstream.broker.operations.setting_losses import Comparison, Loss, count_losses
 from millstream.broker.operations.settings import plan_settings
+from millstream.broker.wire.requests import delete_records_request
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.list_offsets import EARLIEST_LOCAL
 from millstream.protocol.messages.topics import DeleteRecordsResponse

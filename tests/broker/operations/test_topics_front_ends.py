@@ -9,7 +9,7 @@ from support.processes.ports import free_ports
 from support.thread_node import NOW_MS, ThreadNode
 
 from millstream.broker.client.offsets import commit_offsets
-from millstream.broker.client.requests import delete_records_request
+from millstream.broker.wire.requests import delete_records_request
 from millstream.protocol.messages.topics import DeleteRecordsResponse
 
 DAY_MS = 86_400_000

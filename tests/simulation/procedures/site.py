@@ -10,9 +10,9 @@ from random import Random
 
 import pytest
 
-from millstream.broker.client.requests import produce_request
 from millstream.broker.config import BrokerConfig
 from millstream.broker.health.findings import ALL, HEALTH_TAG, findings_in
+from millstream.broker.wire.requests import produce_request
 from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.cluster import DescribeClusterRequest

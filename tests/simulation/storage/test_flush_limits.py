@@ -6,9 +6,9 @@ import errno
 
 import pytest
 
-from millstream.broker.client.requests import produce_request
 from millstream.broker.health.findings import Kind
 from millstream.broker.metadata import RESOURCE_BROKER, RESOURCE_TOPIC, SCHEMAS
+from millstream.broker.wire.requests import produce_request
 from millstream.protocol.records import Record, build_batch
 from simulation.clients import admin_create_topic
 from simulation.machines.blocking import SYNCS

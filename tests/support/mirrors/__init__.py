@@ -8,17 +8,9 @@ from contextlib import contextmanager
 
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.consumer import fetch
-from millstream.broker.client.mirrors import (
-    AlterMirror,
-    ChangeTopics,
-    CreateMirror,
-    MirrorStatus,
-    Outcome,
-    PartitionStatus,
-    describe_mirrors,
-    send_command,
-)
+from millstream.broker.client.mirrors import MirrorStatus, Outcome, PartitionStatus, describe_mirrors, send_command
 from millstream.broker.client.offsets import list_offsets
+from millstream.broker.wire.mirror_commands import AlterMirror, ChangeTopics, CreateMirror
 from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.records import LOG_OVERHEAD, read_batch_header
 from support.waiting import pause_after, wait_until

@@ -3,8 +3,9 @@
 import shutil
 import threading
 
-from millstream.broker.client.mirrors import DeleteMirror, SyncMirror, describe_mirrors
+from millstream.broker.client.mirrors import describe_mirrors
 from millstream.broker.extensions.backup import create_backup, restore_backup
+from millstream.broker.wire.mirror_commands import DeleteMirror, SyncMirror
 from support.mirrors import NAME, Mirrored, end_offsets
 from support.waiting import DEADLINE_S, wait_until
 

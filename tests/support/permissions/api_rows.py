@@ -4,9 +4,9 @@ They are Apache Kafka's, so do not copy them from a handler. Millstream's own re
 nodes need CLUSTER_ACTION, and those of operators need DESCRIBE or ALTER on the cluster.
 """
 
-from millstream.broker.client.group_history import HISTORY_TAG
 from millstream.broker.health.findings import ALL, HEALTH_TAG, NODE
 from millstream.broker.security import Operation
+from millstream.broker.wire.group_history import HISTORY_TAG
 from millstream.protocol import ErrorCode
 from millstream.protocol.api_keys import ApiKey, PrivateApiKey
 from millstream.protocol.config_numbers import ResourceType

@@ -12,7 +12,6 @@ from http import HTTPStatus
 from operator import attrgetter
 from typing import TypeVar
 
-from millstream.broker.client.requests import CONSUMER_REPLICA
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, require, visible
@@ -28,6 +27,7 @@ from millstream.broker.security import (
     Permission,
     Resource,
 )
+from millstream.broker.wire.requests import CONSUMER_REPLICA
 from millstream.protocol import ApiKey, KafkaError, Request, Response
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages import committed_offsets, groups, share_groups, transaction_states, transactions

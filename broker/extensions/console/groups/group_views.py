@@ -10,7 +10,6 @@ from http import HTTPStatus
 from itertools import chain
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.group_history import Event, Recent
 from millstream.broker.client.groups import describe_group
 from millstream.broker.client.share_groups import is_paused, offsets_request
 from millstream.broker.event_loop.slices import Slices, Steps
@@ -24,13 +23,14 @@ from millstream.broker.extensions.console.groups.lag_history import LagHistory
 from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.rendering.layout import at_least
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
-from millstream.broker.health.group_causes import find_causes
 from millstream.broker.health.groups import Cause
 from millstream.broker.metadata import CONSUMER_OFFSETS
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
+from millstream.broker.operations.group_causes import find_causes
 from millstream.broker.operations.redrive_progress import redriven_queue
 from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC, READ_TOPIC
+from millstream.broker.wire.group_history import Event, Recent
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.committed_offsets import (
     OffsetFetchRequest,

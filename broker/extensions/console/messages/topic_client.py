@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TypeVar
 
-from millstream.broker.client.requests import CONSUMER_REPLICA, list_offsets_request
 from millstream.broker.extensions.console.gateway.quotas import QuotaUsedUp
 from millstream.broker.extensions.console.messages.found_records import Fetched
 from millstream.broker.extensions.console.rendering.layout import as_sentence
@@ -13,6 +12,7 @@ from millstream.broker.handler_support.end_offsets import LIST_OFFSETS_VERSION, 
 from millstream.broker.metadata import NO_LEADER, TopicImage
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import IsolationLevel
+from millstream.broker.wire.requests import CONSUMER_REPLICA, list_offsets_request
 from millstream.protocol import Request, Response
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic

@@ -6,14 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 
-from millstream.broker.client.mirrors import (
-    NOT_CHECKED,
-    ChangeTopics,
-    Outcome,
-    Skipped,
-    SyncMirror,
-    TopicStatus,
-)
+from millstream.broker.client.mirrors import NOT_CHECKED, Outcome, Skipped, TopicStatus
 from millstream.broker.controller.mirrors import (
     SetTopicState,
 )
@@ -61,6 +54,7 @@ from millstream.broker.operations.mirror_settings import (
     matcher,
     parse_settings,
 )
+from millstream.broker.wire.mirror_commands import ChangeTopics, SyncMirror
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 # How many topics an error names.

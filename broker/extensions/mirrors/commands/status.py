@@ -8,15 +8,7 @@ from collections.abc import Iterable, Mapping
 from operator import itemgetter
 from typing import NamedTuple
 
-from millstream.broker.client.mirrors import (
-    STALLED,
-    DescribeMirrors,
-    Event,
-    MirrorStatus,
-    PartitionStatus,
-    TopicStatus,
-    Totals,
-)
+from millstream.broker.client.mirrors import STALLED, Event, MirrorStatus, PartitionStatus, TopicStatus, Totals
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.mirrors.asking import ask_status
 from millstream.broker.extensions.mirrors.incoming.mirrored_partition import MirroredPartition
@@ -24,7 +16,9 @@ from millstream.broker.extensions.mirrors.mirrors import Mirrors
 from millstream.broker.extensions.mirrors.outgoing.holds import led_offsets
 from millstream.broker.handler_support.other_nodes import other_nodes
 from millstream.broker.metadata import NO_LEADER, MetadataImage, MirrorEvent, MirrorEventKind, MirrorState, MirrorTopic
-from millstream.broker.operations.mirror_settings import PROMPT_S, shown
+from millstream.broker.operations.mirror_settings import PROMPT_S
+from millstream.broker.text.mirror_secrets import shown
+from millstream.broker.wire.mirror_commands import DescribeMirrors
 
 _TEXTS = {
     MirrorEventKind.EXPIRED: "the source deleted these records before they were copied",

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from millstream.broker.client.mirrors import AcceptLoss, MirrorStatus, Outcome, SkipRecords
+from millstream.broker.client.mirrors import MirrorStatus, Outcome
 from millstream.broker.controller.mirrors import SentChange, SetSentOffsets, require_sent_offsets, settings_checksum
 from millstream.broker.extensions.mirrors.commands.completeness import known_losses
 from millstream.broker.extensions.mirrors.commands.status import describe_one
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
+from millstream.broker.wire.mirror_commands import AcceptLoss, SkipRecords
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 # How long a command waits until the mirror has stored the first progress of a partition.

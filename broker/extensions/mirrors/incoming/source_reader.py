@@ -20,11 +20,11 @@ from dataclasses import dataclass
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.consumer import add_in_order
 from millstream.broker.client.errors import ClientError, check
-from millstream.broker.client.requests import CONSUMER_REPLICA
 from millstream.broker.extensions.mirrors.incoming.batches import pieces_of
 from millstream.broker.extensions.mirrors.transfer_sizes import MirrorMemory, Portion
 from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.broker.platform.cores import run_on_any_core
+from millstream.broker.wire.requests import CONSUMER_REPLICA
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError, TopicPartition
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
 from millstream.protocol.messages.list_offsets import (

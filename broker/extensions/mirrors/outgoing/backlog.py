@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from millstream.broker.client.mirrors import ACCEPT_LOSS, DescribeMirrors, MirrorStatus
+from millstream.broker.client.mirrors import ACCEPT_LOSS, MirrorStatus
 from millstream.broker.controller.mirrors import Change, SentChange, SetSentOffsets, settings_checksum
 from millstream.broker.event_loop.background import BackgroundTasks, growing_pause_s
 from millstream.broker.event_loop.slices import Steps
@@ -28,6 +28,7 @@ from millstream.broker.handler_support.other_nodes import other_nodes
 from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.metadata import Mirror, SentProgress, stores_sent_offsets
 from millstream.broker.operations.mirror_settings import MirrorSettings
+from millstream.broker.wire.mirror_commands import DescribeMirrors
 from millstream.protocol import KafkaError, TopicIdPartition, TopicPartition
 
 # The pauses between two measurements, and between two writes to the metadata. The first ones are shorter, so that

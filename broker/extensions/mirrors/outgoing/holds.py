@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from millstream.broker.client.mirrors import DescribeMirrors, MirrorStatus, SentEnds
+from millstream.broker.client.mirrors import MirrorStatus, SentEnds
 from millstream.broker.controller.mirrors import settings_checksum
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.slices import Steps
@@ -24,6 +24,7 @@ from millstream.broker.log import PartitionLog
 from millstream.broker.metadata import MetadataImage, Mirror, is_internal, stores_sent_offsets
 from millstream.broker.metadata_log import uuid_text
 from millstream.broker.operations.mirror_settings import topic_matcher
+from millstream.broker.wire.mirror_commands import DescribeMirrors
 from millstream.protocol import KafkaError
 
 # The pause between two checks of the disk. It grows with the number of partitions.

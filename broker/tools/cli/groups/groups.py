@@ -20,8 +20,8 @@ from millstream.broker.client.groups import (
     uncommitted_offsets,
 )
 from millstream.broker.client.share_groups import Queue, ShareOffset, describe_queue
-from millstream.broker.health.group_causes import find_causes
 from millstream.broker.health.groups import Cause, event_text, start_text
+from millstream.broker.operations.group_causes import find_causes
 from millstream.broker.operations.groups import plan_deletion
 from millstream.broker.operations.redrive_progress import has_redrive_progress
 from millstream.broker.text.topic_names import CONSUMER_OFFSETS

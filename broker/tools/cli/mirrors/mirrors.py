@@ -8,7 +8,7 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.mirrors import ChangeTopics, DeleteMirror, Outcome, describe_mirror, send_command
+from millstream.broker.client.mirrors import Outcome, describe_mirror, send_command
 from millstream.broker.text.topic_names import name_partitions
 from millstream.broker.tools.cli.mirrors.create import alter, create, say_deletions
 from millstream.broker.tools.cli.mirrors.options import DryRun, Name, Topics, end_with_differences
@@ -18,6 +18,7 @@ from millstream.broker.tools.cli.mirrors.unsent import accept_loss, skip
 from millstream.broker.tools.cli.mirrors.verify import verify
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say
+from millstream.broker.wire.mirror_commands import ChangeTopics, DeleteMirror
 
 app = typer.Typer(
     cls=KafkaGroup,

@@ -14,7 +14,6 @@ from millstream.broker.client.mirrors import (
     NEXT_STEPS,
     STALLED,
     STOPPED,
-    ChangeTopics,
     MirrorStatus,
     TopicStatus,
     describe_mirror,
@@ -25,6 +24,7 @@ from millstream.broker.tools.cli.mirrors.options import Name, Topics
 from millstream.broker.tools.cli.mirrors.promote import compare_with_source, not_copied
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import counted, show, show_json, show_rows
+from millstream.broker.wire.mirror_commands import ChangeTopics
 
 PARTITION_COLUMNS = {
     "topic": "TOPIC",

@@ -7,10 +7,11 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.mirrors import AcceptLoss, Outcome, SkipRecords, send_command
+from millstream.broker.client.mirrors import Outcome, send_command
 from millstream.broker.tools.cli.mirrors.options import Name
 from millstream.broker.tools.cli.options import parse_partitions
 from millstream.broker.tools.cli.output import say
+from millstream.broker.wire.mirror_commands import AcceptLoss, SkipRecords
 
 OFFSET_MAX = 2**63 - 2
 

@@ -17,8 +17,8 @@ from millstream.broker.operations.record_deletion import (
     plan_deletion_before,
     result_text,
 )
-from millstream.broker.operations.state_topics import StateChange, warn_of_change
 from millstream.broker.text.number_types import NumberType
+from millstream.broker.text.state_topics import StateChange, warn_of_change
 from millstream.broker.tools.cli.options import Json, SchemaRegistry, Yes, named_partitions, parse_time_ms
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import raise_all, say, show_json, show_result, show_rows, warn

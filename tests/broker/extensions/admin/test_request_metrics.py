@@ -12,7 +12,7 @@ from support.log import batch
 from support.waiting import wait_until
 
 import millstream
-from millstream.broker.client.requests import delete_records_request, list_offsets_request
+from millstream.broker.wire.requests import delete_records_request, list_offsets_request
 from millstream.protocol.messages.committed_offsets import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,

@@ -7,13 +7,13 @@ from support.thread_node import NOW_MS, ThreadNode
 from support.waiting import wait_until
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.mirrors import AlterMirror, ChangeTopics, DeleteMirror, PlanMirror
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
-from millstream.broker.client.requests import delete_records_request
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
 from millstream.broker.client.topics import add_partitions, delete_topic
 from millstream.broker.extensions.mirrors.verify.comparison import Verifier
 from millstream.broker.operations.mirror_settings import parse_settings
+from millstream.broker.wire.mirror_commands import AlterMirror, ChangeTopics, DeleteMirror, PlanMirror
+from millstream.broker.wire.requests import delete_records_request
 from millstream.protocol.messages.topics import DeleteRecordsResponse
 
 

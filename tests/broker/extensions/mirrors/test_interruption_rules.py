@@ -16,12 +16,12 @@ from support.thread_node import ThreadNode
 from support.tiering.offsets import listed_offset
 from support.waiting import DEADLINE_S, wait_until
 
-from millstream.broker.client.mirrors import AlterMirror
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.extensions.mirrors.commands import producer_pauses
 from millstream.broker.extensions.mirrors.incoming.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.incoming.rewinder import Rewinder
 from millstream.broker.health.node import NodeState
+from millstream.broker.wire.mirror_commands import AlterMirror
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
 from millstream.protocol.messages.groups import ListGroupsResponse
 from millstream.protocol.messages.list_offsets import EARLIEST, EARLIEST_LOCAL, LATEST

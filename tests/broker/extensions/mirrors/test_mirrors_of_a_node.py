@@ -17,7 +17,7 @@ from support.processes.metadata_node import NODE_ID
 from support.processes.ports import free_ports
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.mirrors import DescribeMirrors, Totals
+from millstream.broker.client.mirrors import Totals
 from millstream.broker.cluster import ControllerChannel
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.mirrors import (
@@ -41,6 +41,7 @@ from millstream.broker.metadata import METADATA_VERSION, MirrorState
 from millstream.broker.metadata.features import NEWEST_LEVEL
 from millstream.broker.metadata.records import FeatureLevelRecord
 from millstream.broker.operations.mirror_settings import parse_settings
+from millstream.broker.wire.mirror_commands import DescribeMirrors
 from millstream.protocol import KafkaError
 from millstream.protocol.records import Record, build_batch
 from millstream.wal import StorageError

@@ -12,9 +12,10 @@ from support.thread_node import ThreadNode
 from support.waiting import DEADLINE_S, wait_until
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.mirrors import AlterMirror, describe_mirrors
+from millstream.broker.client.mirrors import describe_mirrors
 from millstream.broker.client.registry import RegistryClient
 from millstream.broker.extensions.mirrors.sync.schema_copies import OwnRegistry
+from millstream.broker.wire.mirror_commands import AlterMirror
 
 URL = "schema.registry.url"
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from millstream.broker.operations.mirror_settings import parse_settings, shown
+from millstream.broker.operations.mirror_settings import parse_settings
+from millstream.broker.text.mirror_secrets import shown
 
 
 def test_login_of_the_registry_is_in_no_text_for_people() -> None:

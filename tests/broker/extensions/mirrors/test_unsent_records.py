@@ -14,19 +14,13 @@ from millstream.broker.client.comparing import Log
 from millstream.broker.client.configs import Alterations, alter_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import (
-    AcceptLoss,
-    AlterMirror,
-    CreateMirror,
-    DeleteMirror,
     MirrorStatus,
     Outcome,
     PartitionStatus,
-    SkipRecords,
     TopicStatus,
     describe_mirror,
     send_command,
 )
-from millstream.broker.client.requests import produce_request
 from millstream.broker.client.topics import delete_topics
 from millstream.broker.cluster import write_first_features
 from millstream.broker.extensions.admin.mirror_metrics import mirror_families, read_mirrors
@@ -36,6 +30,8 @@ from millstream.broker.metadata import METADATA_VERSION, SentOffsets, SentOffset
 from millstream.broker.metadata_log import append_as_only_voter
 from millstream.broker.network.releases import BASE_LEVEL
 from millstream.broker.tools.cli.app import run
+from millstream.broker.wire.mirror_commands import AcceptLoss, AlterMirror, CreateMirror, DeleteMirror, SkipRecords
+from millstream.broker.wire.requests import produce_request
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
 from millstream.protocol.records import Record, build_batch

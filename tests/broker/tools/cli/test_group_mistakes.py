@@ -8,8 +8,8 @@ from support.waiting import wait_until
 
 from millstream.broker.client.errors import check
 from millstream.broker.client.offsets import commit_offsets
-from millstream.broker.client.requests import produce_request
 from millstream.broker.tools.cli.app import run
+from millstream.broker.wire.requests import produce_request
 from millstream.protocol.messages import consumer_groups, groups, share_groups, streams_groups
 from millstream.protocol.messages.consumer_protocol import ConsumerProtocolSubscription, encode_embedded
 from millstream.protocol.messages.produce import ProduceResponse

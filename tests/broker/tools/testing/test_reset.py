@@ -22,7 +22,7 @@ from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.configs import Alterations, alter_configs, describe_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import list_groups, remove_members
-from millstream.broker.client.mirrors import CreateMirror, Outcome, describe_mirrors, send_command
+from millstream.broker.client.mirrors import Outcome, describe_mirrors, send_command
 from millstream.broker.client.node_control import call_node
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.quotas import alter_quotas, describe_quotas
@@ -30,6 +30,7 @@ from millstream.broker.client.registry import RegistryClient
 from millstream.broker.client.topics import add_partitions
 from millstream.broker.client.users import Credential, alter_user, describe_users
 from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource
+from millstream.broker.wire.mirror_commands import CreateMirror
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.groups import (

@@ -18,10 +18,11 @@ import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.configs import Alterations, alter_configs, describe_configs
 from millstream.broker.client.groups import list_groups
-from millstream.broker.client.mirrors import CreateMirror, Outcome, describe_mirrors, send_command
+from millstream.broker.client.mirrors import Outcome, describe_mirrors, send_command
 from millstream.broker.client.offsets import commit_offsets
 from millstream.broker.client.registry import RegistryClient
 from millstream.broker.client.topics import add_partitions
+from millstream.broker.wire.mirror_commands import CreateMirror
 from millstream.protocol.config_numbers import ResourceType
 
 pytestmark = pytest.mark.slow

@@ -1,4 +1,4 @@
-"""Asks a cluster for the facts from which `groups.py` derives the causes of a lag."""
+"""Asks a cluster for the facts from which `health/groups.py` derives the causes of a lag."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from itertools import islice
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.group_history import Recent
 from millstream.broker.client.groups import GroupDescription, existing_partitions, missing_topics
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
 from millstream.broker.client.record_ages import waiting_records
@@ -26,6 +25,7 @@ from millstream.broker.health.groups import (
     lag_causes,
     stuck_candidates,
 )
+from millstream.broker.wire.group_history import Recent
 from millstream.protocol import KafkaError, TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
 
