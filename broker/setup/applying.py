@@ -112,7 +112,11 @@ def write_records_again(
         subjects = Subjects(setup.schemas, registry)
         subjects.plan(Plan())  # finds their ids
         records = FirstRecords(client, subjects)
-        for name, state in plan_topics(Plan(), client, topics).items():
+        states, plan = plan_topics(Plan(), client, topics), Plan()
+        states |= plan_topics(plan, client, records.without_retention(topics, states))
+        for step in plan.steps:
+            step.make()
+        for name, state in states.items():
             records.write_again(topics[name], state)
 
 
@@ -126,15 +130,18 @@ def _purpose(change: Change) -> Change:
 
 def _comparison(setup: Setup, target: Target) -> Callable[[], Plan]:
     client, subjects = target.client, Subjects(setup.schemas, target.registry)
-    records = FirstRecords(client, subjects)
+    records, topics = FirstRecords(client, subjects), dict(setup.topics)
 
     def compare() -> Plan:
         # Quotas, users and ACLs come last, because they can slow this client down or lock it out.
         plan = Plan()
-        states = plan_topics(plan, client, setup.topics)
+        states = plan_topics(plan, client, topics)
         plan_groups(plan, client, setup.groups, setup.topics)
         subjects.plan(plan)
-        for topic in setup.topics.values():
+        if changed := records.without_retention(topics, states):
+            topics.update(changed)
+            return compare()
+        for topic in topics.values():
             records.plan(plan, topic, states[topic.name])
         plan_mirrors(plan, client, setup.mirrors, checks_now=target.checks_mirrors)
         plan_quotas(plan, client, setup.quotas)

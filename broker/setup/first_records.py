@@ -23,9 +23,12 @@ from dataclasses import replace
 from functools import partial
 
 from millstream.broker.client.client import Client
+from millstream.broker.client.configs import describe_configs
+from millstream.broker.client.errors import ignoring
 from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.client.resumable_producer import counts_in_log, counts_of_leaders, write_once
-from millstream.broker.setup.description import RecordsFile, Topic
+from millstream.broker.operations.retention import RETENTION
+from millstream.broker.setup.description import RecordsFile, Setting, Topic, texts_of
 from millstream.broker.setup.plan import Change, Plan
 from millstream.broker.setup.record_files import (
     FileSummary,
@@ -37,6 +40,8 @@ from millstream.broker.setup.record_files import (
 from millstream.broker.setup.subjects import Subjects
 from millstream.broker.setup.topics import TopicState, wait_for_topics
 from millstream.broker.text.printing import count_text
+from millstream.protocol import ErrorCode
+from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN
 
 _DIGEST_BITS = 32
@@ -45,13 +50,30 @@ _DIGEST_BITS = 32
 class FirstRecords:
     """Plans and writes the records with which a set-up fills new topics.
 
-    The summary of a file is cached until the topic's partition count or schemas change. Its records are only in memory
-    while they are written."""
+    The summary of a file is cached until the topic's partition count, retention or schemas change. Its records are
+    only in memory while they are written."""
 
     def __init__(self, client: Client, subjects: Subjects) -> None:
         self._client = client
         self._subjects = subjects
         self._files: dict[str, tuple[object, FileSummary]] = {}
+
+    def without_retention(self, topics: Mapping[str, Topic], states: Mapping[str, TopicState]) -> dict[str, Topic]:
+        """The topics that need `retention.ms=-1` to keep their first records, with that setting.
+
+        Only a cluster for tests has any. Elsewhere the retention may be a duty, so `plan` refuses such records."""
+        expired = []
+        for name, topic in topics.items():
+            # The state lacks a retention of the file that is held back, because it would delete these very records.
+            wanted = replace(states[name], settings={**states[name].settings, **texts_of(topic.settings)})
+            if topic.records is not None and self._read(name, topic.records, wanted).is_expired:
+                expired.append(topic)
+        if not expired or not _is_for_tests(self._client):
+            return {}
+        return {
+            topic.name: replace(topic, settings={**topic.settings, RETENTION: Setting(topic.place, "-1")})
+            for topic in expired
+        }
 
     def plan(self, plan: Plan, topic: Topic, state: TopicState) -> None:
         if topic.records is None:
@@ -62,11 +84,6 @@ class FirstRecords:
         plan.warnings += records.warnings
         if missing or written == {}:  # a file that is refused at its first line has no records
             records.check()
-        if missing and records.has_new_times:
-            plan.warnings.append(
-                f"{records.path}: the records get the current time, because theirs is older than the retention of "
-                f"{topic.name}. To keep their timestamps, set `retention.ms: -1`"
-            )
         if missing:
             rest = "" if missing == records.count else "the last "
             change = Change("write", "records", topic.name, f"{rest}{count_text(missing, 'record')} of {records.path}")
@@ -88,7 +105,7 @@ class FirstRecords:
         self, topic: str, file: RecordsFile, state: TopicState, into: defaultdict[int, PackedRecords] | None = None
     ) -> FileSummary:
         subjects = (f"{topic}-key", f"{topic}-value")
-        purpose = (state.partitions, *map(self._subjects.id_of, subjects))
+        purpose = (state.partitions, state.settings.get(RETENTION), *map(self._subjects.id_of, subjects))
         if into is not None or topic not in self._files or self._files[topic][0] != purpose:
             encoders = self._subjects.encoders(topic, file)
             self._files[topic] = (purpose, read_records(file, encoders, state.partitions, state.settings, into))
@@ -145,6 +162,15 @@ class FirstRecords:
             # those duplicates only when the replicas have them.
             written[index] = min(found.get(producer_id, count if index in cleaned else 0), end)
         return written
+
+
+def _is_for_tests(client: Client) -> bool:
+    """False also if the user may not read the settings of brokers."""
+    broker = str(min(client.retry(client.brokers)))
+    with ignoring(ErrorCode.CLUSTER_AUTHORIZATION_FAILED):
+        ports = describe_configs(client, ResourceType.BROKER, broker, keys=["test.control.port"])
+        return any(int(port.value or -1) >= 0 for port in ports)
+    return False
 
 
 def _explain(plan: Plan, topic: str, file: RecordsFile, other_count: int, ends: Mapping[int, int]) -> None:

@@ -9,6 +9,7 @@ from array import array
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.new_records import NewRecords
@@ -47,7 +48,7 @@ class FileSummary:
     `refusal` is for the first record that the topic would refuse, or that would be stored as a wrong value.
     It only counts while records are missing, so that a node whose topic is filled still starts.
     `batch_ends` has, by partition, the number of records after which `RetentionCheck` needs a batch to end.
-    `has_new_times` says that the records get the time of their writing, because retention would delete them at once."""
+    `is_expired` says that retention would delete records at once, which is a reason for a `refusal`."""
 
     path: str
     counts: Mapping[int, int]
@@ -55,7 +56,7 @@ class FileSummary:
     refusal: SetupError | None
     warnings: Sequence[str]
     batch_ends: Mapping[int, int]
-    has_new_times: bool
+    is_expired: bool
 
     @property
     def count(self) -> int:
@@ -124,29 +125,13 @@ def read_records(
     """Read a file for a topic with these partitions and settings. Only `into` keeps its records.
 
     They go to the partitions that `millstream produce` would choose. Raises SetupError."""
-    try:
-        return _summary(file, encoders, partitions, settings, into, has_new_times=False)
-    except TooOld:
-        if into is not None:
-            into.clear()
-        return _summary(file, encoders, partitions, settings, into, has_new_times=True)
-
-
-def _summary(
-    file: RecordsFile,
-    encoders: Encoders,
-    partitions: int,
-    settings: Settings,
-    into: defaultdict[int, PackedRecords] | None,
-    *,
-    has_new_times: bool,
-) -> FileSummary:
     counts: Counter[int] = Counter()
     digest = hashlib.sha256()
     now_ms, size_bytes = time.time_ns() // 1_000_000, 0
     rules, retention = _TopicRules(settings, now_ms), RetentionCheck(settings, partitions)
     warnings: list[str] = []
     wrong: list[InvalidLine] = []
+    expired: list[TooOld] = []
     batch_ends: dict[int, int] = {}
 
     def note(sentence: str) -> None:
@@ -154,6 +139,15 @@ def _summary(
 
     def refuse(error: InvalidLine) -> None:
         wrong[:] = [min([*wrong, error], key=lambda each: each.number)]
+
+    def check_age(step: Callable[[], None]) -> None:
+        """The file is read to its end nevertheless, because its digest shows whether the topic has the records."""
+        try:
+            if not expired:
+                step()
+        except TooOld as error:
+            expired.append(error)
+            refuse(InvalidLine(error.number, str(error)))
 
     for lines, records in _parsed(file, encoders, partitions, warnings.append, refuse, note, is_compacted(settings)):
         placed = []
@@ -163,7 +157,7 @@ def _summary(
                 partition = Partitioner.JAVA.partition_of(key, partitions)
             elif partition is None:
                 partition = size_bytes // PARTITION_RUN_BYTES % partitions
-            record = Record(0, now_ms if timestamp is None or has_new_times else timestamp, key, value, list(headers))
+            record = Record(0, now_ms if timestamp is None else timestamp, key, value, list(headers))
             if not (wrong and wrong[0].number <= number) and (problem := rules.problem(record)):
                 refuse(InvalidLine(number, problem))
             if into is not None:
@@ -172,14 +166,13 @@ def _summary(
             placed.append(partition)
             digest.update(b"%d %b\n" % (partition, texts[number]))
             size_bytes += len(texts[number])
-        if not has_new_times:
-            retention.add(records._replace(partitions=placed))
+        check_age(partial(retention.add, records._replace(partitions=placed)))
         while retention.batch_ends:
             number, index = retention.batch_ends.pop()
             batch_ends[index] = counts[index] - placed[records.numbers.index(number) + 1 :].count(index)
-    retention.end()
+    check_age(retention.end)
     refusal = file.refusal or (SetupError(Place(file.path, wrong[0].number), str(wrong[0])) if wrong else None)
-    return FileSummary(file.path, counts, digest.digest(), refusal, warnings, batch_ends, has_new_times)
+    return FileSummary(file.path, counts, digest.digest(), refusal, warnings, batch_ends, bool(expired))
 
 
 def check_lines(file: RecordsFile, encoders: Encoders, partitions: int) -> list[str]:

@@ -158,6 +158,8 @@ def _check_records(topic: Topic, in_force: BrokerConfig | None, subjects: Subjec
         return check_lines(topic.records, encoders, topic.partitions.number if topic.partitions else PARTITIONS_MAX)
     partitions = topic.partitions.number if topic.partitions else in_force.num_partitions
     effective = {name: str(value) for name, value in effective_topic_configs(in_force, settings).items()}
+    if in_force.test_control_port >= 0:  # as `FirstRecords.without_retention` will do, if the records need it
+        effective["retention.ms"] = "-1"
     summary = read_records(topic.records, encoders, partitions, effective)
     summary.check()
     return summary.warnings

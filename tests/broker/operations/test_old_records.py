@@ -4,6 +4,7 @@ import json
 import math
 import random
 import sys
+from pathlib import Path
 from urllib.error import HTTPError
 
 import pytest
@@ -18,6 +19,7 @@ from millstream.broker.extensions.mirrors.verify.late_records import LateRecords
 from millstream.broker.operations.mirror_settings import parse_settings
 from millstream.broker.operations.old_records import HELD_BYTES_MAX, RetentionCheck, TooOld
 from millstream.broker.tools.cli.app import run
+from millstream.broker.tools.cli.settings_for_tests import settings_for_tests
 
 DAY_MS = 86_400_000
 WEEK = {"retention.ms": str(7 * DAY_MS), "segment.ms": str(7 * DAY_MS)}
@@ -80,10 +82,9 @@ def evenly(days, count, partitions=1):
     ids=["ten days", "behind a new record", "all expired", "one partition expired"],
 )
 def test_import_is_refused_only_if_a_partition_loses_records(node, topic, imported, front_end, records, is_kept):
-    """Seed data gets the current time instead."""
     node.create(topic, partitions=2)
 
-    assert imported(front_end, records) == (len(records) if is_kept or front_end == "seed" else None)
+    assert imported(front_end, records) == (len(records) if is_kept else None)
 
 
 @pytest.mark.parametrize(
@@ -192,3 +193,38 @@ def test_stream_is_held_back_only_up_to_a_limit():
     assert [next(passed)[0], next(passed)[0]] == [9, 9]
     with pytest.raises(TooOld):
         next(passed)
+
+
+def expired_seed_data(folder, topic):
+    """A set-up file whose records are an hour apart, and older than the retention that it sets."""
+    times = [NOW_MS - 8 * DAY_MS + hour * 3_600_000 for hour in range(3)]
+    (folder / "clicks.json").write_text("".join(f'{{"value": "click", "timestamp": {time}}}\n' for time in times))
+    entry = f"settings: {{retention.ms: {DAY_MS}}}, records: {{file: clicks.json, format: json}}"
+    (folder / "setup.yaml").write_text(f"topics: {{{topic}: {{{entry}}}}}")
+    return str(folder / "setup.yaml"), times
+
+
+def test_expired_seed_data_is_refused_only_while_the_topic_lacks_it(node, topic, tmp_path, capfd):
+    setup, _ = expired_seed_data(tmp_path, topic)
+    apply = ["apply", setup, "-b", node.bootstrap]
+
+    assert run(apply) == 2
+    assert "`retention.ms: -1`" in capfd.readouterr().err
+    assert topic not in {each.name for each in node.client.metadata(None).topics}
+
+    Path(setup).write_text(Path(setup).read_text().replace(str(DAY_MS), "-1"))
+    assert run(apply) == 0
+    expired_seed_data(tmp_path, topic)
+    assert run([*apply, "--accept-loss"]) == 0
+
+
+def test_cluster_for_tests_keeps_expired_seed_data_with_its_times(tmp_path, capfd):
+    setup, times = expired_seed_data(tmp_path, "clicks")
+
+    with ThreadNode(tmp_path / "node", {**settings_for_tests(tmp_path), "setup.file": setup}) as node:
+        node.set_up()
+        node.apply_retention()
+        assert run(["consume", "clicks", "--format", "%T\\n", "-b", node.bootstrap]) == 0
+        assert list(map(int, capfd.readouterr().out.split())) == times
+        assert run(["apply", setup, "-b", node.bootstrap]) == 0
+        assert "Nothing to change" in "".join(capfd.readouterr())

@@ -133,15 +133,6 @@ def test_record_that_the_topic_would_refuse_is_found_before_any_change(apply, br
 
 
 @pytest.mark.exhaustive
-def test_records_that_retention_would_delete_get_the_current_time_with_one_warning(apply, broker, topic):
-    Path("r.json").write_text('{"value": "old", "timestamp": 1600000000000}')
-    text = f"topics:\n  {topic}:\n    records: {{file: r.json, format: json}}\n"
-
-    assert "r.json: the records get the current time" in apply(broker, text).err
-    assert "current time" not in apply(broker, text).err
-
-
-@pytest.mark.exhaustive
 def test_file_with_the_wrong_format_is_refused_only_while_the_topic_is_empty(apply, broker, topic):
     Path("r.json").write_text("{broken")
     text = f"topics:\n  {topic}:\n    records: r.json\n"

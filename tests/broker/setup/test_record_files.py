@@ -336,7 +336,7 @@ def test_blank_last_line_stays_for_tombstones(saved):
         ({"message.timestamp.type": "LogAppendTime"}, False),
     ],
 )
-def test_old_record_gets_the_current_time_if_retention_deletes_it(saved, settings, is_deleted):
+def test_old_record_is_refused_if_retention_deletes_it(saved, settings, is_deleted):
     new, old = '"key": "a", "partition": 0', '"key": "b", "partition": 1, "timestamp": 1600000000000'
     file = saved(f'{{{new}, "value": "new"}}\n{{{old}, "value": "old"}}', kind=InputFormat.JSON)
 
@@ -344,8 +344,8 @@ def test_old_record_gets_the_current_time_if_retention_deletes_it(saved, setting
 
     summary = read_records(file, NO_SCHEMAS, 2, {"retention.ms": "604800000", **settings}, found)
 
-    assert (summary.refusal, summary.has_new_times) == (None, is_deleted)
-    assert [each.timestamp for each in found[1]] == [found[0][0].timestamp if is_deleted else 1600000000000]
+    assert ("line 2: the timestamp is older" in str(summary.refusal), summary.is_expired) == (is_deleted, is_deleted)
+    assert [each.timestamp for each in found[1]] == [1600000000000]
 
 
 def test_summary_of_a_file_does_not_hold_its_records(saved):
