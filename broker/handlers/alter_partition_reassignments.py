@@ -14,7 +14,6 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handler_support.calls import within
 from millstream.broker.handler_support.config_resources import settings_permission
-from millstream.broker.metadata import stores_move_throttles
 from millstream.broker.network.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER, Operation
 from millstream.protocol.config_numbers import ResourceType
@@ -62,8 +61,6 @@ def _throttle(
         return None
     if len(field) != 8 or (throttle := int.from_bytes(field, signed=True)) < 0:
         raise KafkaError(ErrorCode.INVALID_REQUEST, "the throttle must be an int64 that is not negative")
-    if not stores_move_throttles(services.controller.image):
-        raise KafkaError(ErrorCode.INVALID_REQUEST, "a throttle in this request needs metadata.version 36")
     require(services, context, settings_permission(ResourceType.BROKER, Operation.ALTER_CONFIGS))
     for topic in request.topics:
         require(services, context, settings_permission(ResourceType.TOPIC, Operation.ALTER_CONFIGS), topic.name)

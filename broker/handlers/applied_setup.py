@@ -12,8 +12,7 @@ from millstream.broker.event_loop.background import shared
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, require
-from millstream.broker.handler_support.calls import call, forwarded
-from millstream.broker.metadata import SCHEMAS, stores_applied_setups
+from millstream.broker.metadata import SCHEMAS
 from millstream.broker.metadata.applied_setups import Entries, key_digest
 from millstream.broker.metadata.records import SetupSaltRecord
 from millstream.broker.network.request import RequestContext
@@ -30,13 +29,6 @@ _OF_TOPICS = {
 }
 
 
-async def handle_or_forward(services: Services, context: RequestContext, request: AppliedSetupRequest) -> object:
-    # Below the level, the controller may run a release without this API.
-    if not stores_applied_setups(services.metadata.image):
-        return AppliedSetupResponse()
-    return await call(forwarded(handle, AppliedSetupResponse), services, context, request)
-
-
 async def handle(services: Services, context: RequestContext, request: AppliedSetupRequest) -> AppliedSetupResponse:
     if request.node_id >= 0:
         require(services, context, CLUSTER_ACTION)
@@ -44,8 +36,6 @@ async def handle(services: Services, context: RequestContext, request: AppliedSe
         raise KafkaError(ErrorCode.INVALID_REQUEST, f"a cluster notes at most {ENTRIES_MAX:,} entries")
     entries, applied = await services.slices.run(_permitted_entries(services, context, request))
     proposals = services.controller.proposals
-    if not stores_applied_setups(proposals.image):
-        return AppliedSetupResponse()
     if not proposals.image.applied_setups.salt:
         proposals.submit([SetupSaltRecord(services.controller.make_uuid())])
     stored = proposals.image.applied_setups

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
-from millstream.broker.metadata import PartitionImage, TopicImage, stores_move_throttles
+from millstream.broker.metadata import PartitionImage, TopicImage
 from millstream.broker.network.request import RequestContext
 from millstream.broker.security import DESCRIBE_CLUSTER
 from millstream.protocol.messages.replicas import (
@@ -25,7 +25,7 @@ def handle(
     require(services, context, DESCRIBE_CLUSTER)
     topics = services.metadata.image.topics_by_name
     response = ListPartitionReassignmentsResponse(error_message=None)
-    if THROTTLE_TAG in dict(request.unknown_tagged_fields or ()) and stores_move_throttles(services.metadata.image):
+    if THROTTLE_TAG in dict(request.unknown_tagged_fields or ()):
         response.unknown_tagged_fields = [(THROTTLE_TAG, b"")]
     if request.topics is None:
         for topic in topics.values():

@@ -171,7 +171,7 @@ class ConfigRecord(_Record, frozen=True, tag="config"):
 
 
 class MoveThrottleRecord(_Record, frozen=True, tag="move_throttle"):
-    """A setting has `value` only while partitions move, and then returns to `former`. From level 36 on.
+    """A setting has `value` only while partitions move, and then returns to `former`.
 
     Without `value`, the setting belongs to no move any more."""
 
@@ -307,7 +307,7 @@ class MirrorPartitionRecord(_Record, frozen=True, tag="mirror_partition"):
 
 
 class SentOffsetsRecord(_Record, frozen=True, tag="sent_offsets"):
-    """How far an outgoing mirror has sent a partition. None: the mirror does not send it any more. From level 36 on."""
+    """How far an outgoing mirror has sent a partition. None: the mirror does not send it any more."""
 
     mirror: str
     topic_id: bytes
@@ -329,13 +329,13 @@ class LeaderEpochRecord(_Record, frozen=True, tag="leader_epoch"):
 
 
 class SetupSaltRecord(_Record, frozen=True, tag="setup_salt"):
-    """The salt of the digests in `AppliedEntriesRecord`. It is set once. From level 36 on."""
+    """The salt of the digests in `AppliedEntriesRecord`. It is set once."""
 
     salt: bytes
 
 
 class AppliedEntriesRecord(_Record, frozen=True, tag="applied_entries"):
-    """Changes the entries of a node's set-up file, or with None those that were applied last. From level 36 on."""
+    """Changes the entries of a node's set-up file, or with None those that were applied last."""
 
     node_id: int | None
     entries: dict[bytes, bytes]

@@ -9,7 +9,7 @@ from millstream import __version__
 # The last release of scripts/releases.txt before this one.
 PREVIOUS_RELEASE = "0.14.0"
 # The metadata.version whose formats every node writes. The previous release supports it.
-BASE_LEVEL = 35
+BASE_LEVEL = 36
 # Stands for the release of a node that does not name it.
 UNNAMED_RELEASE = "a release before 0.13.0"
 

@@ -50,7 +50,7 @@ TOKEN_URL = "sasl.oauthbearer.token.endpoint.url"
 # effect.
 _CONNECTION = ("security.protocol", "sasl.", "ssl.")
 MERGE = "mirror.merge"
-# The settings that only outgoing mirrors have. A node of 0.13.0 runs no mirror with one of them.
+# The settings that only outgoing mirrors have.
 ONLY_OUTGOING = (MERGE, "compression.type", "linger.ms")
 # A site's link is often metered, down, or long. Every consumer can read gzip. A transaction has the records of one
 # fetch, and costs several round trips.

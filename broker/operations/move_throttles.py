@@ -1,7 +1,7 @@
 """The throttle of moves, which ends with them and leaves an operator's own throttle as it was.
 
-From `metadata.version` 36 on, the controller sets and ends it. In other clusters, only the program that has set a
-throttle knows that it is a move's. Another one removes it only if the user names the moved partitions.
+Millstream's controller sets and ends it. In other clusters, only the program that has set a throttle knows that it is
+a move's. Another one removes it only if the user names the moved partitions.
 """
 
 from __future__ import annotations
@@ -52,17 +52,6 @@ class MoveThrottle:
                 self.end(client)
             raise
 
-    def change(self, client: Client, running: Sequence[Move], bytes_per_second: int | None) -> None:
-        """Give the running moves another speed. None ends their throttle."""
-        if self._is_for_controller(client):
-            # The level may have been raised during the moves.
-            self.end(client)
-            reassign(client, {}, throttle=bytes_per_second or 0)
-        elif bytes_per_second:
-            self._claim(client, running, bytes_per_second)
-        else:
-            self.end(client)
-
     def end(self, client: Client) -> None:
         """Undo the settings of this object. Call it when no partition moves."""
         if self.as_kafkas_tool:
@@ -89,6 +78,11 @@ class MoveThrottle:
         }
         self.claims |= claims
         _alter(client, {setting: claim.value for setting, claim in claims.items()})
+
+
+def change_throttle(client: Client, bytes_per_second: int | None) -> None:
+    """Give the running moves of a Millstream cluster another speed. None ends their throttle."""
+    reassign(client, {}, throttle=bytes_per_second or 0)
 
 
 def end_throttle_of(client: Client, moved: Collection[TopicPartition]) -> bool:

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 from support.faults.cluster_scenario import ClusterLoad, loaded
-from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import wait_until_all_in_sync
 from support.processes.console_client import ConsoleClient, console_url
@@ -226,22 +225,3 @@ def test_brokers_without_the_controller_role_are_upgraded_in_any_order(tmp_path,
             come_back(cluster, load, node_id, source)
         # Every stop was a controlled shutdown, so no node has taken a running one for ended.
         assert not re.findall(r".*(?:WARN.*fencing broker|does not support|Traceback).*", cluster.log_text())
-
-
-@pytest.mark.parametrize("cluster", [BASE_LEVEL], indirect=True)
-def test_merging_mirror_is_refused_until_no_node_can_be_of_the_previous_release(cluster, tmp_path, capfd):
-    def upgrade(node):
-        assert node.stop() == 0
-        node.source = None
-        node.start()
-
-    with BrokerProcess(tmp_path / "centre") as centre:
-        create = ["mirrors", "create", "north", "--to", centre.bootstrap, "--merge", "-b", cluster.nodes[1].bootstrap]
-        assert run(create) == 1
-        assert "mirror.merge" in capfd.readouterr().err
-        for node in cluster.nodes.values():
-            upgrade(node)
-            assert run(create) == 1
-            assert "mirror.merge needs metadata.version 36" in capfd.readouterr().err
-        wait_until(lambda: not run(["features", "upgrade", "--execute", "-b", cluster.bootstrap]))
-        wait_until(lambda: not run(create))

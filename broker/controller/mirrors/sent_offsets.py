@@ -14,7 +14,6 @@ from millstream.broker.metadata import (
     Mirror,
     SentOffsets,
     SentOffsetsRecord,
-    stores_sent_offsets,
 )
 from millstream.broker.text.mirror_secrets import shown
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -22,7 +21,6 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 
 def set_sent_offsets(image: MetadataImage, change: SetSentOffsets) -> list[MetadataRecord]:
     """Progress may also go back, because a target can lose records. Partitions of deleted topics are ignored."""
-    require_sent_offsets(image)
     mirror = image.mirrors.get(change.mirror)
     if mirror is None:
         raise unknown_mirror(image, change.mirror)
@@ -37,15 +35,6 @@ def set_sent_offsets(image: MetadataImage, change: SetSentOffsets) -> list[Metad
         if each.topic_id in image.topics_by_id and (offsets := _changed(known, each)) != known:
             records.append(SentOffsetsRecord(mirror.name, each.topic_id, each.partition, offsets))
     return records
-
-
-def require_sent_offsets(image: MetadataImage) -> None:
-    """Raises KafkaError while a node of the previous release may have to read the metadata."""
-    if not stores_sent_offsets(image):
-        raise KafkaError(
-            ErrorCode.INVALID_REQUEST,
-            "the cluster cannot store this before its upgrade is finished: millstream features upgrade --execute",
-        )
 
 
 def settings_checksum(mirror: Mirror) -> int:

@@ -94,10 +94,10 @@ async def change(
             await change_mirror(visitor, name, form)
             return address("mirrors", name)
         case ["moves"]:
-            await move_partitions(visitor, form, pages.move_limits)
+            await move_partitions(visitor, form)
             return "/moves"
         case ["moves", "limit"]:
-            await change_limit(visitor, form, pages.move_limits, pages.slices, warn)
+            await change_limit(visitor, form, pages.slices, warn)
             return "/moves"
         case ["schemas"]:
             return address("schemas", await register(visitor, form))

@@ -16,7 +16,6 @@ from millstream.broker.extensions.console.access.permissions import acl_details
 from millstream.broker.extensions.console.blocking_transactions import BlockingTransactions
 from millstream.broker.extensions.console.clients_page import clients_page, clients_view
 from millstream.broker.extensions.console.cluster.cluster_views import topic_details, topic_list
-from millstream.broker.extensions.console.cluster.move_limits import MoveLimits
 from millstream.broker.extensions.console.cluster.move_progress import MoveProgress
 from millstream.broker.extensions.console.cluster.moves_page import move_effect, moves_page, plan_moves, running_moves
 from millstream.broker.extensions.console.cluster.moves_page import plan_page as move_plan_page
@@ -122,7 +121,6 @@ class Pages:
         self.slices, self.logs = gateway.slices, gateway.logs
         self.duplicates = Duplicates()
         self.redriver = Redriver()
-        self.move_limits = MoveLimits(self.slices)
         self.blocking = BlockingTransactions(self.slices)
         self._move_progress = MoveProgress()
         self.line_sender = LineSender()
@@ -137,7 +135,6 @@ class Pages:
     def stop(self) -> None:
         self._gateway.traffic.stop()
         self.duplicates.stop()
-        self.move_limits.stop()
 
     async def find(self, path: Sequence[str], query: Parameters, visitor: Visitor) -> Found:
         """What an address shows. Raises HttpError."""

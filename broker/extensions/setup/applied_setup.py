@@ -2,19 +2,17 @@
 
 `setup/entries.py` defines them, and the cluster stores their digests (`metadata/applied_setups.py`).
 
-Below metadata.version 36, the cluster stores none. Each node then keeps its own entries, and moves them into the
-cluster at its first start at that level:
+A data directory from below metadata.version 36 has its entries in a file. The node moves them into the cluster:
 
     <data>/applied-setup      JSON after a length and a checksum: a salt, and the key and value of each entry
 
-Until then, a node may lack them although its cluster has had the file: its disk is new, or its release wrote none. It
+Both may lack the entries although the cluster has had the file, because an earlier release noted none. The node then
 cannot tell an operator's change from a change of the file. So it only creates missing topics, schemas and seed data.
 """
 
 from __future__ import annotations
 
 import logging
-import secrets
 from collections.abc import Collection, Mapping, Set
 from dataclasses import replace
 
@@ -25,7 +23,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.users import ITERATIONS_DEFAULT
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.node_settings import SETUP_FILE
-from millstream.broker.metadata import MetadataImage, PublishedSettings, settings_by_node, stores_applied_setups
+from millstream.broker.metadata import MetadataImage, PublishedSettings, settings_by_node
 from millstream.broker.metadata.applied_setups import key_digest
 from millstream.broker.metadata.rebuilt import is_rebuilt
 from millstream.broker.setup.description import Setting, Setup, Subject, Topic
@@ -33,7 +31,7 @@ from millstream.broker.setup.entries import Key, acl_key, digests_of, entries_of
 from millstream.broker.text.state_topics import STATE_OF
 from millstream.protocol import KafkaError
 from millstream.protocol.messages.internal import SetupEntry
-from millstream.wal import Filesystem, StorageError, read_checked, write_checked
+from millstream.wal import Filesystem, StorageError, read_checked
 
 logger = logging.getLogger(__name__)
 
@@ -64,20 +62,21 @@ class AppliedSetup:
         self._setup, self._filesystem, self._node_id, self._image = setup, filesystem, config.node_id, image
         self._path = f"{config.data_directory}/{FILE_NAME}"
         cluster = image.applied_setups
+        self._has_salt = bool(cluster.salt)
         self._digests = digests_of(setup, cluster.salt) if cluster.salt else {}
         known = {key for key, digest in self._digests.items() if cluster.has(self._node_id, key_digest(key), digest)}
         self._wanted = set(self._digests)
         if self._node_id not in cluster.of_nodes:
-            self._own = self._read(former)
-            self._own_salt = secrets.token_bytes(16) if self._own is None else self._own.salt
-            self._own_values = dict(entries_of(setup, self._own_salt, ITERATIONS_DEFAULT))
-            self._wanted = set(self._own_values)
-            if self._own is not None:
-                known |= {key for key, value in self._own.entries if self._own_values.get(key) == value}
+            own = self._read(former)
+            own_salt = b"" if own is None else own.salt
+            own_values = dict(entries_of(setup, own_salt, ITERATIONS_DEFAULT))
+            self._wanted = set(own_values)
+            if own is not None:
+                known |= {key for key, value in own.entries if own_values.get(key) == value}
             elif not cluster.of_nodes and _may_have_had_file(config, former, image):
                 known |= {key for key in self._wanted if not _only_creates(key, image)}
         self._changed = self._wanted - known
-        if self._node_id not in cluster.of_nodes and self._own is None:
+        if self._node_id not in cluster.of_nodes:
             self._store(client, known)  # so that the next start completes an interrupted one
 
     def changes(self, image: MetadataImage) -> Setup:
@@ -116,17 +115,17 @@ class AppliedSetup:
 
     def _store(self, client: Client, keys: Set[Key]) -> None:
         try:
-            if stores_applied_setups(self._image):
-                self._store_in_cluster(client, keys)
-            else:
-                self._write([(key, value) for key, value in self._own_values.items() if key in keys])
+            self._store_in_cluster(client, keys)
         except (ClientError, KafkaError, StorageError) as error:
             # A node with a full disk must start, so that an operator can delete records.
             logger.warning("the next start applies the changes of the set-up file again: %s", error)
 
     def _store_in_cluster(self, client: Client, keys: Set[Key]) -> None:
         stored = self._image.applied_setups.of_nodes.get(self._node_id)
-        self._digests = self._digests or digests_of(self._setup, report_entries(client, []))
+        if not self._has_salt:
+            if not (salt := report_entries(client, [])):
+                raise ClientError("the active controller has not raised metadata.version to 36 yet")
+            self._digests, self._has_salt = digests_of(self._setup, salt), True
         digests = {key: digest for key, digest in self._digests.items() if key in keys}
         if stored != {key_digest(key): digest for key, digest in digests.items()}:
             entries = [
@@ -173,11 +172,6 @@ class AppliedSetup:
         # A restored cluster can have another id, but it has the results of the set-up. A recovered one lacks them.
         has_results = stored.cluster_id == self._image.cluster_id or (former.topics_by_name and not is_rebuilt(former))
         return stored if has_results else None
-
-    def _write(self, entries: list[tuple[Key, str]]) -> None:
-        stored = _Stored(self._image.cluster_id, self._own_salt, entries)
-        if stored != self._own:
-            write_checked(self._filesystem, self._path, msgspec.json.encode(stored))
 
 
 def _may_have_had_file(config: BrokerConfig, former: MetadataImage, image: MetadataImage) -> bool:

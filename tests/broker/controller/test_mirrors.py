@@ -273,9 +273,9 @@ def test_stop_can_be_repeated_while_some_partitions_are_done(cluster: Cluster) -
     assert not cluster.decide(SetTopicState("main", [SOURCE_ID], MirrorState.STOPPING))
 
 
-def sending(level: int = 36) -> tuple[Cluster, int]:
+def sending() -> tuple[Cluster, int]:
     """A cluster with the outgoing mirror `up` and a topic, and the checksum of the mirror's settings."""
-    cluster = Cluster(level)
+    cluster = Cluster(36)
     cluster.replay(TopicRecord("orders", SOURCE_ID), PartitionRecord(SOURCE_ID, 0, [1], [1], 1))
     cluster.decide(SetMirror("up", "target", {"bootstrap.servers": "h:1", "mirror.direction": "out"}, is_new=True))
     return cluster, settings_checksum(cluster.image.mirrors["up"])
@@ -313,9 +313,3 @@ def test_checksum_of_the_settings_does_not_depend_on_a_password() -> None:
         checksums.add(settings_checksum(cluster.image.mirrors[name]))
 
     assert len(checksums) == 1
-
-
-def test_progress_is_not_stored_while_the_previous_release_may_read_the_metadata() -> None:
-    cluster, checksum = sending(level=35)
-    with pytest.raises(KafkaError, match="features upgrade"):
-        cluster.decide(SetSentOffsets("up", checksum, [SentChange(SOURCE_ID, 0, SentProgress(5))]))

@@ -15,6 +15,7 @@ from millstream.broker.metadata import (
     finalized,
     settings_record,
 )
+from millstream.broker.network.releases import BASE_LEVEL
 
 
 def level_of(node):
@@ -34,8 +35,8 @@ def test_level_is_raised_whenever_the_power_fails_during_the_raise(scripted_node
         node.cut_power()
         node.start()
 
-        assert (level_of(node), orders.consume()) == (35, [b"kept"])
-    assert levels >= {27, 35}
+        assert (level_of(node), orders.consume()) == (BASE_LEVEL, [b"kept"])
+    assert levels >= {27, BASE_LEVEL}
 
 
 @pytest.mark.parametrize(("stored", "left"), [("+2", None), ("2", "2")])

@@ -17,11 +17,10 @@ from millstream.broker.client.reassignments import controller_ends_throttles, re
 from millstream.broker.client.topics import delete_topic
 from millstream.broker.config.move_throttles import THROTTLED_RATES, THROTTLED_REPLICAS
 from millstream.broker.extensions.backup.restoring import with_replicas_on
-from millstream.broker.extensions.console.cluster import move_limits
 from millstream.broker.extensions.console.cluster.moves_page import RunningMoves, moves_page
 from millstream.broker.extensions.console.rendering.layout import read_only
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta, decode_snapshot, encode_snapshot
-from millstream.broker.operations.move_throttles import MoveThrottle, remove_throttles
+from millstream.broker.operations.move_throttles import MoveThrottle, change_throttle, remove_throttles
 from millstream.broker.operations.placement import Move, moves_to
 from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ResourceType
@@ -113,7 +112,7 @@ def test_own_throttle_returns_after_a_move_whose_speed_was_changed(node, start, 
     set_own(node, OWN)
     start(1000)
     assert (throttles(node)[TOPIC, "away", LIST], throttles(node)[BROKER, "1", RATE]) == ("0:7,0:2", "1000")
-    MoveThrottle().change(node.client, [], 2000)
+    change_throttle(node.client, 2000)
     assert node.console.view("/moves")["throttle"] == 2000
 
     if end == "another tool":
@@ -209,9 +208,14 @@ def test_new_cluster_from_a_backup_has_no_throttle_of_a_move(node):
     assert (throttles_in(restored), restored.move_throttles) == (OWN, {})
 
 
+def ignore_throttle_tag(monkeypatch):
+    """The node then answers like Apache Kafka, whose controller ends no throttle."""
+    monkeypatch.setattr("millstream.broker.handlers.list_partition_reassignments.THROTTLE_TAG", -1)
+
+
 @pytest.mark.parametrize("own", [{}, {(TOPIC, "orders", LIST): "*", (TOPIC, "away", LIST): "10:7"}])
 def test_status_ends_the_throttle_of_its_file_if_no_controller_does(node, apply_file, monkeypatch, own):
-    monkeypatch.setattr("millstream.broker.metadata.features.MOVE_THROTTLES_MIN_LEVEL", 37)
+    ignore_throttle_tag(monkeypatch)
     set_own(node, own)
     assert "partitions status" in apply_file("apply", "--throttle", "1000")
     during = throttles(node)
@@ -227,7 +231,7 @@ def test_status_ends_the_throttle_of_its_file_if_no_controller_does(node, apply_
 
 
 def test_status_leaves_the_throttle_of_other_partitions(node, apply_file, monkeypatch):
-    monkeypatch.setattr("millstream.broker.metadata.features.MOVE_THROTTLES_MIN_LEVEL", 37)
+    ignore_throttle_tag(monkeypatch)
     own = set_own(node, {(BROKER, "1", RATE): "77", (TOPIC, "orders", LIST): "0:1"})
 
     apply_file("status")
@@ -292,26 +296,17 @@ def test_throttle_ends_when_a_move_completes_after_a_restart(tmp_path):
 
 
 @pytest.mark.exhaustive
-def test_below_level_36_only_who_has_set_a_throttle_ends_it(tmp_path, monkeypatch, message):
-    monkeypatch.setattr("millstream.broker.metadata.features.MOVE_THROTTLES_MIN_LEVEL", 37)
-    monkeypatch.setattr(move_limits, "INTERVAL_S", 0.001)
+def test_without_the_controller_only_who_has_set_a_throttle_ends_it(tmp_path, monkeypatch, message):
+    ignore_throttle_tag(monkeypatch)
     with with_stopped_node(tmp_path) as node:
         own, throttle = set_own(node, OWN), MoveThrottle()
         assert not controller_ends_throttles(node.client)
-        with pytest.raises(KafkaError, match=r"metadata\.version 36"):
-            reassign(node.client, {("away", 0): [1]}, throttle=1000)
 
         throttle.start(node.client, [Move("away", 0, [2], [1])], 1000)
         assert "stays" in message("partitions", "cancel", "-b", node.bootstrap)
         assert throttles(node)[TOPIC, "away", LIST] == "0:7,0:2"
         throttle.end(node.client)
         assert throttles(node) == own
-
-        node.console.change("/moves", replicas=json.dumps({"away": {0: [1]}}), throttle=1000)
-        node.console.change("/moves/limit", throttle=2000)
-        assert throttles(node)[BROKER, "1", RATE] == "2000"
-        reassign(node.client, {("away", 0): None})
-        wait_until(lambda: throttles(node) == own)
 
 
 @pytest.mark.toolchain

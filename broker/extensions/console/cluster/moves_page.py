@@ -15,7 +15,6 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.console.cluster.move_limits import (
-    MoveLimits,
     moving_partitions,
     present_limit,
     throttles_of,
@@ -64,7 +63,7 @@ from millstream.broker.extensions.console.rendering.layout import (
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations import moves as operations
-from millstream.broker.operations.move_throttles import owners_of, remove_throttles
+from millstream.broker.operations.move_throttles import MoveThrottle, change_throttle, owners_of, remove_throttles
 from millstream.broker.operations.placement import Move, Placement, moves_to
 from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from millstream.broker.text.printing import count_text
@@ -173,7 +172,7 @@ def _nodes(text: str, available: list[int]) -> list[int]:
     return sorted({int(part) for part in named}) or available
 
 
-async def move_partitions(visitor: Visitor, form: Mapping[str, str], limits: MoveLimits) -> None:
+async def move_partitions(visitor: Visitor, form: Mapping[str, str]) -> None:
     """Start or cancel partition moves.
 
     The form field `replicas` is JSON with the new replicas, or null to cancel: {"orders": {"0": [1, 2], "1": null}}.
@@ -199,16 +198,14 @@ async def move_partitions(visitor: Visitor, form: Mapping[str, str], limits: Mov
     def work(client: Client) -> None:
         try:
             if moves:
-                operations.plan_moves(client, moves).apply(client, limits.throttle, throttle, keep_number=keep_number)
+                operations.plan_moves(client, moves).apply(client, MoveThrottle(), throttle, keep_number=keep_number)
         finally:
             operations.cancel_moves(client, [key for key, after in named.items() if after is None])
 
-    await limits.run(visitor, work)
+    await run_operation(visitor, work)
 
 
-async def change_limit(
-    visitor: Visitor, form: Mapping[str, str], limits: MoveLimits, slices: Slices, warn: Callable[[str], None]
-) -> None:
+async def change_limit(visitor: Visitor, form: Mapping[str, str], slices: Slices, warn: Callable[[str], None]) -> None:
     """Change the limit of the running moves to the field `throttle`. Empty means no limit. Raises HttpError.
 
     A throttle that belongs to no move is only removed for a person who has confirmed that."""
@@ -220,8 +217,8 @@ async def change_limit(
         raise Unchanged("the moves have this speed already")
     if throttle and not moving:
         raise HttpError(HTTPStatus.CONFLICT, "no partition is moving, so there is nothing to limit")
-    if throttle or image.move_throttles or limits.throttle.claims:
-        await limits.run(visitor, lambda client: limits.throttle.change(client, moving, throttle))
+    if throttle or image.move_throttles:
+        await run_operation(visitor, lambda client: change_throttle(client, throttle))
     elif settings := await slices.run(throttles_of(image, moving)):
         if not is_from_page(form):
             warn(f"The throttle of {owners_of(settings)} stays, because it is not known to be a move's.")

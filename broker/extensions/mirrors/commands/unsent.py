@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from millstream.broker.client.mirrors import MirrorStatus, Outcome
-from millstream.broker.controller.mirrors import SentChange, SetSentOffsets, require_sent_offsets, settings_checksum
+from millstream.broker.controller.mirrors import SentChange, SetSentOffsets, settings_checksum
 from millstream.broker.extensions.mirrors.commands.completeness import known_losses
 from millstream.broker.extensions.mirrors.commands.status import describe_one
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
@@ -50,7 +50,6 @@ async def _status(mirrors: Mirrors, name: str) -> MirrorStatus:
         raise KafkaError(
             ErrorCode.INVALID_REQUEST, f"{name} copies to this cluster. This command is for mirrors with --to"
         )
-    require_sent_offsets(mirrors.services.metadata.image)
     status = await describe_one(mirrors, name)
     if status.node_id < 0:
         raise KafkaError(ErrorCode.INVALID_REQUEST, f"nothing has changed: {status.problem}")

@@ -26,7 +26,7 @@ from millstream.broker.extensions.mirrors.outgoing.topics import sent_topics
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.other_nodes import other_nodes
 from millstream.broker.health.findings import Finding, Kind, Severity
-from millstream.broker.metadata import Mirror, SentProgress, stores_sent_offsets
+from millstream.broker.metadata import Mirror, SentProgress
 from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.broker.wire.mirror_commands import DescribeMirrors
 from millstream.protocol import KafkaError, TopicIdPartition, TopicPartition
@@ -111,9 +111,7 @@ class Backlog:
         self._with_losses = [(one, each) for one, each in found.items() if each.lost_records]
 
     def unaccepted_records(self, waiting: Waiting) -> int:
-        """How many lost records no operator has accepted. 0 while the cluster could not store an acceptance."""
-        if not stores_sent_offsets(self._services.metadata.image):
-            return 0
+        """How many lost records no operator has accepted."""
         stored = self.progress.stored(waiting.key)
         return max(0, waiting.lost_records - (0 if stored is None else stored.accepted_records))
 
@@ -171,7 +169,7 @@ class Backlog:
 
     async def _store(self) -> None:
         image, name = self._services.metadata.image, self._mirror.name
-        if not self._has_measured or not stores_sent_offsets(image):
+        if not self._has_measured:
             return
         changes = await self._services.slices.run(self._changes())
         keys = {each.key for each in self.partitions.values()}

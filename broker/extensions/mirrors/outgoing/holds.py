@@ -3,8 +3,8 @@
 A mirror holds each topic that its patterns select, whether it runs or not. It holds all records of a partition, until
 the metadata say how far it has sent. So only progress that survives a power failure frees records.
 
-There are two exceptions, because the metadata may not accept the progress: an unfinished upgrade, and a full disk. A
-node then uses what the mirror has reached, and asks for that if another node runs the mirror.
+A full disk is the exception, because the metadata may not accept the progress. A node then uses what the mirror has
+reached, and asks for that if another node runs the mirror.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from millstream.broker.extensions.mirrors.outgoing.disk_use import DiskUse, Held
 from millstream.broker.handler_support import Services
 from millstream.broker.health.findings import Finding
 from millstream.broker.log import PartitionLog
-from millstream.broker.metadata import MetadataImage, Mirror, is_internal, stores_sent_offsets
+from millstream.broker.metadata import MetadataImage, Mirror, is_internal
 from millstream.broker.metadata_log import uuid_text
 from millstream.broker.operations.mirror_settings import topic_matcher
 from millstream.broker.wire.mirror_commands import DescribeMirrors
@@ -89,7 +89,7 @@ class Holds:
     async def _check(self) -> None:
         services = self._services
         mirrors = [each for each in services.metadata.image.mirrors.values() if each.is_outgoing]
-        if stores_sent_offsets(services.metadata.image) and not services.logs.space.is_full:
+        if not services.logs.space.is_full:
             self._reached = {}
         else:
             self._reached = {each.name: ends for each in mirrors if (ends := await self._ask_runner(each.name))}

@@ -22,13 +22,11 @@ from millstream.broker.client.mirrors import (
     send_command,
 )
 from millstream.broker.client.topics import delete_topics
-from millstream.broker.cluster import write_first_features
 from millstream.broker.extensions.admin.mirror_metrics import mirror_families, read_mirrors
 from millstream.broker.extensions.admin.node_metrics import health_families
 from millstream.broker.extensions.mirrors.commands.commands import unsent_count
-from millstream.broker.metadata import METADATA_VERSION, SentOffsets, SentOffsetsRecord, SentProgress
+from millstream.broker.metadata import SentOffsets, SentOffsetsRecord, SentProgress
 from millstream.broker.metadata_log import append_as_only_voter
-from millstream.broker.network.releases import BASE_LEVEL
 from millstream.broker.tools.cli.app import run
 from millstream.broker.wire.mirror_commands import AcceptLoss, AlterMirror, CreateMirror, DeleteMirror, SkipRecords
 from millstream.broker.wire.requests import produce_request
@@ -395,19 +393,7 @@ def test_metadata_forget_deleted_and_excluded_topics(site, centre):
 
 @pytest.mark.exhaustive
 def test_leader_keeps_records_for_a_mirror_on_another_node(tmp_path, centre):
-    check_two_leaders(tmp_path, centre, is_upgraded=True)
-
-
-@pytest.mark.exhaustive
-def test_records_are_kept_and_freed_before_the_upgrade_is_finished(tmp_path, centre):
-    check_two_leaders(tmp_path, centre, is_upgraded=False)
-
-
-def check_two_leaders(tmp_path, centre, *, is_upgraded):
     controller, *brokers = controller_and_brokers(tmp_path)
-    if not is_upgraded:
-        controller.data.mkdir(parents=True)
-        write_first_features(OsFilesystem(), str(controller.data), {METADATA_VERSION: BASE_LEVEL})
     for broker in brokers:
         broker.settings |= SITE
     with controller, brokers[0] as site, brokers[1]:
@@ -428,4 +414,4 @@ def check_two_leaders(tmp_path, centre, *, is_upgraded):
 
         wait_until(lambda: is_empty(site, TOPIC, 0) and is_empty(site, TOPIC, 1))
         assert [centre.read(TOPIC, index) for index in (0, 1)] == ["AB", "AB"]
-        assert bool(stored_offsets(site)) == is_upgraded
+        assert stored_offsets(site)

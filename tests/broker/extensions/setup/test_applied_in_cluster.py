@@ -165,23 +165,18 @@ def test_change_is_applied_once_by_all_brokers_and_not_by_a_new_one(tmp_path, fi
 
 @pytest.mark.slow
 @pytest.mark.exhaustive
-def test_entries_of_release_0_13_move_into_the_cluster_at_the_new_level(tmp_path, file, apply):
+def test_entries_of_release_0_13_move_into_the_cluster(tmp_path, file, apply):
     def users():
         with connected(broker.bootstrap) as client:
             return list(describe_users(client))
 
     file.write_text(FIRST + INTERN)
     broker = BrokerProcess(tmp_path, {"setup.file": str(file)})
-    broker.source = former = former_version(commit_of("0.13.0"), tmp_path / "former")
+    broker.source = former_version(commit_of("0.13.0"), tmp_path / "former")
     with broker:
         assert apply(broker, FIRST).err == "Nothing to change.\n"
         command(broker, "users delete intern")
-        for broker.source in (None, former, None):
-            broker.restart()
-            assert users() == []
-        assert apply(broker, FIRST).err == "Nothing to change.\n"
-
-        command(broker, "features upgrade metadata.version=36 --execute")
+        broker.source = None
         file.write_text(FIRST + "users: {intern: {password: of-intern}, new: {password: of-new}}")
         for _ in range(2):
             broker.restart()

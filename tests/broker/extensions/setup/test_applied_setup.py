@@ -1,15 +1,22 @@
-"""Which entries of a set-up file a start applies, while the cluster's level is too low to store them."""
+"""Which entries of a set-up file a start applies."""
 
+from dataclasses import replace
+
+import msgspec
 import pytest
 
+from millstream.broker.client.users import ITERATIONS_DEFAULT
 from millstream.broker.config import BrokerConfig
+from millstream.broker.controller.applied_setups import decide_node_file
 from millstream.broker.extensions.setup.applied_setup import FILE_NAME, AppliedSetup
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta, PublishedSettings
+from millstream.broker.metadata.applied_setups import AppliedSetups, key_digest
 from millstream.broker.metadata.node_settings import settings_record
 from millstream.broker.metadata.rebuilt import rebuilt_record
 from millstream.broker.metadata.records import RESOURCE_TOPIC, ClusterIdRecord, ConfigRecord, TopicRecord
 from millstream.broker.setup import Setup, read_setup
-from millstream.wal import OsFilesystem
+from millstream.broker.setup.entries import entries_of
+from millstream.wal import OsFilesystem, write_checked
 
 FILE = """\
 topics:
@@ -52,17 +59,36 @@ def path(tmp_path):
     return tmp_path / "setup.yaml"
 
 
+class NotingCluster:
+    """Answers AppliedSetup with the controller's decisions. Without a salt, it is a controller below level 36."""
+
+    def __init__(self):
+        self.noted = AppliedSetups(b"salt")
+
+    def send_to_any(self, request, kind):
+        if request.node_id >= 0:
+            entries = {key_digest(entry.key): entry.digest for entry in request.entries}
+            for record in decide_node_file(self.noted, request.node_id, entries):
+                self.noted = self.noted.after(record)
+        return kind(salt=self.noted.salt)
+
+
 @pytest.fixture
-def start(path):
+def cluster():
+    return NotingCluster()
+
+
+@pytest.fixture
+def start(path, cluster):
     """Returns what a start applies."""
 
     def call(text=FILE, now=None, former=None, *, is_completed=True, without_records=()):
         path.write_text(text)
-        now = now or image(settings={"retention.ms": "1000"})
+        now = replace(now or image(settings={"retention.ms": "1000"}), applied_setups=cluster.noted)
         config = BrokerConfig.from_properties({"log.dirs": str(path.parent), "setup.file": str(path), "node.id": "1"})
-        applied = AppliedSetup(read_setup(path), None, OsFilesystem(), config, former=former or now, image=now)
+        applied = AppliedSetup(read_setup(path), cluster, OsFilesystem(), config, former=former or now, image=now)
         if is_completed:
-            applied.store(None, without_records=without_records)
+            applied.store(cluster, without_records=without_records)
         return applied.changes(now)
 
     return call
@@ -80,7 +106,6 @@ def names(setup):
 def test_new_file_is_applied_whole_and_an_unchanged_one_not_at_all(start, path):
     assert start() == read_setup(path)
     assert start(f"# another layout\n{FILE}", image(topics=())) == Setup()
-    assert b"first-secret" not in (path.parent / FILE_NAME).read_bytes()
 
 
 @pytest.mark.parametrize(
@@ -128,11 +153,34 @@ def test_node_without_a_record_only_creates_what_is_missing(start, path, has_had
     assert names(start(FILE.replace("first-secret", "second-secret"))) == {"alice"}
 
 
-def test_restored_cluster_keeps_the_record_and_a_recovered_one_gets_the_file(start):
-    start()
-    assert start(now=image(cluster_id="restored")) == Setup()
+@pytest.fixture
+def file_of_level_35(path):
+    path.write_text(FILE)
+    entries = list(entries_of(read_setup(path), b"own", ITERATIONS_DEFAULT))
+    stored = msgspec.json.encode({"cluster_id": "first", "salt": b"own", "entries": entries})
+    write_checked(OsFilesystem(), str(path.parent / FILE_NAME), stored)
+    return path.parent / FILE_NAME
 
+
+@pytest.mark.parametrize("cluster_id", ["first", "restored"])
+def test_entries_of_level_35_move_into_the_cluster(start, file_of_level_35, cluster_id):
+    changed = FILE.replace("first-secret", "second-secret")
+
+    assert names(start(changed, image(cluster_id=cluster_id))) == {"alice"}
+
+    assert not file_of_level_35.exists()
+    assert start(changed) == Setup()
+
+
+def test_entries_of_level_35_stay_in_their_file_until_the_level_is_raised(start, cluster, file_of_level_35):
+    cluster.noted = AppliedSetups()
+
+    assert start() == start() == Setup()
+
+    assert file_of_level_35.exists()
+
+
+def test_recovered_cluster_gets_the_whole_file_despite_entries_of_level_35(start, file_of_level_35):
     recovered = image(cluster_id="third", settings={"retention.ms": "-1"}, more=[rebuilt_record("third")])
-    changes = names(start(now=recovered))
 
-    assert {"alice", "READ", "segment.ms"} <= changes
+    assert {"alice", "READ", "segment.ms"} <= names(start(now=recovered))
