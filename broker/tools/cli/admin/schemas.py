@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from contextlib import suppress
-from difflib import ndiff
 from typing import Annotated
 
 import msgspec
@@ -47,9 +46,7 @@ app = typer.Typer(
 )
 
 Subject = Annotated[str, typer.Argument(help="Name of the subject, such as orders-value.")]
-AllowNew = Annotated[
-    bool, typer.Option("--allow-new", help="Accept a new subject although another has nearly its name.")
-]
+AllowNew = Annotated[bool, typer.Option("--allow-new", help="Accept a subject that has no schema yet.")]
 
 
 def _schema_options(
@@ -193,9 +190,12 @@ def check(
 ) -> None:
     """Check whether a schema is compatible with a subject, without registering it. If not, the exit code is 1.
 
+    The check also fails if the subject has no schema to compare with, unless you add --allow-new.
+
     \b
-    Example:
+    Examples:
       millstream schemas check orders-value order.avsc
+      millstream schemas check refunds-value refund.avsc --allow-new
     """
     registry = _registry(client, schema_registry)
     versions = _versions(registry, subject, allow_new=allow_new)
@@ -303,23 +303,13 @@ def _registry(client: Client, url: str | None) -> RegistryClient:
 
 
 def _versions(registry: RegistryClient, subject: str, *, allow_new: bool) -> list[int]:
-    """A new subject has none. Raises ClientError for a slip in the name of another one, which would go unchecked."""
+    """A registry accepts checks and settings for any name, so a wrong subject would go unnoticed."""
     versions: list[int] = registry.get(f"/subjects/{_quoted(subject)}/versions") or []
     if not versions and not allow_new:
-        subjects: list[str] = registry.get("/subjects") or []
-        contexts = [each[: each.rindex(":") + 1] for each in subjects if each.startswith(":.")]
-        if meant := next((each for each in (*subjects, *contexts) if _is_slip(subject, each)), None):
-            raise ClientError(f"there is no subject {subject}. Did you mean {meant}? If it is new, add --allow-new")
+        reason = str(_not_found(registry, subject))
+        end = "" if reason.endswith("?") else "."
+        raise ClientError(f"{reason}{end} If it is new, add --allow-new")
     return versions
-
-
-def _is_slip(typed: str, name: str) -> bool:
-    """Whether `typed` is `name` without its suffix, in other capitals, or with one letter missing, added or moved."""
-    typed, name = typed.lower(), name.lower()
-    changed = [each[2] for each in ndiff(typed, name) if each[0] in "+-"] if abs(len(typed) - len(name)) < 2 else None
-    if changed is None:
-        return name in (f"{typed}-key", f"{typed}-value")
-    return len(changed) <= 2 and len(set(changed)) <= 1 and not any(map(str.isdigit, changed))
 
 
 def _sentences(registry: RegistryClient, subject: str, request: SchemaRequest, conflict: Conflict) -> list[str]:

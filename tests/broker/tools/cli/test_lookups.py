@@ -319,29 +319,25 @@ def test_incompatible_schema_is_refused_until_the_level_allows_it(schemas):
     assert "not valid" in schemas("check new --allow-new order.avsc", "{", code=1).err
 
 
-def test_mistyped_subject_is_neither_checked_nor_altered(schemas, registry):
+def test_unknown_subject_is_neither_checked_nor_altered(schemas, registry):
     schemas("create invoices-value order.avsc", avro(ID))
     schemas("create :.staging:invoices-key order.avsc")
 
-    checks = [
-        f"check {name} --json order.avsc" for name in ("invoice-value", "invocies-value", "Invoices-value", "invoices")
-    ]
-    for line in (*checks, "alter invoice-value --compatibility full"):
-        said = schemas(line, code=1)
-        assert (said.out, "Did you mean invoices-value? If it is new, add --allow-new" in said.err) == ("", True)
+    for name in ("invoice-value", "invoices.value", "shop.Order"):
+        for line in (f"check {name} --json order.avsc", f"alter {name} --compatibility full"):
+            said = schemas(line, code=1)
+            assert (said.out, "If it is new, add --allow-new" in said.err) == ("", True)
+        assert RegistryClient(registry, timeout_s=60, tls=None).get(f"/config/{name}") is None
+    assert "Did you mean invoices-value?" in schemas("check invoice-value order.avsc", code=1).err
     schemas("alter :.stagin: --mode readonly", code=1)
-    assert RegistryClient(registry, timeout_s=60, tls=None).get("/config/invoice-value") is None
-
-    schemas("alter invoice-value --compatibility full --allow-new")
     schemas("alter :.staging: --compatibility full")
 
 
-def test_first_schema_of_a_subject_is_checked_and_gets_its_level(schemas):
-    schemas("create bills-eu-value order.avsc", avro(ID))
+def test_new_subject_is_checked_and_gets_its_level_with_allow_new(schemas, registry):
+    assert "compared with nothing" in schemas("check bills-value --allow-new order.avsc", avro(ID)).err
+    schemas("alter bills-value --compatibility full --allow-new")
 
-    for name in ("payments-value", "bills-eu-key", "bills-us-value", "bills-eu2-value"):
-        assert "compared with nothing" in schemas(f"check {name} order.avsc").err
-        schemas(f"alter {name} --compatibility full")
+    assert RegistryClient(registry, timeout_s=60, tls=None).get("/config/bills-value")["compatibilityLevel"] == "FULL"
 
 
 def test_schema_in_a_wrapper_is_checked_and_created(schemas):
