@@ -23,14 +23,21 @@ from millstream.broker.client.errors import (
     TimedOut,
     Unreachable,
 )
+from millstream.broker.client.private_parts import (
+    drop_private_tags,
+    may_be_older_release,
+    release_named_in,
+    without_private_tags,
+)
 from millstream.broker.platform.keepalive import keep_alive, limit_retransmissions
 from millstream.broker.platform.real_time import monotonic_s
 from millstream.broker.text.hosts import certificate_name, host_and_port
 from millstream.protocol import ApiKey, ErrorCode, ProtocolError, Request, Response, decode, encoder
-from millstream.protocol.api_keys import PrivateApiKey
+from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, PrivateApiKey
 from millstream.protocol.headers import RequestHeader, decode_response_header, encode_request_header
 from millstream.protocol.messages import RESPONSES
 from millstream.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from millstream.protocol.messages.cluster import RELEASE_TAG, DescribeClusterRequest, DescribeClusterResponse
 
 if TYPE_CHECKING:
     from millstream.broker.security.client import ClientSecurity
@@ -62,8 +69,13 @@ R = TypeVar("R", bound=Response)
 
 
 class Connection:
-    """A connection for one thread, with one request in flight."""
+    """A connection for one thread, with one request in flight.
 
+    It decides once whether its broker is Millstream. If not, it hides that broker's private APIs, and drops private
+    tags from requests and responses."""
+
+    # The broker's release of Millstream. None for any other broker.
+    release: str | None = None
     # The host that was connected to. Empty without a TCP connection.
     _host = ""
     # True from the start of a request to the end of its response. It stays so if any exception comes in between.
@@ -103,11 +115,15 @@ class Connection:
             self._socket.settimeout(timeout_s)
             limit_retransmissions(self._socket, UNACKNOWLEDGED_S_MAX)
             # Minimum and maximum supported version, by API key.
-            self.api_versions = self._request_versions()
+            self.api_versions: dict[int, tuple[int, int]] = {}
+            versions = self._request_versions()
             if self._new_login is not None:
                 self._log_in()
                 # A broker may offer more APIs after the login.
-                self.api_versions = self._request_versions()
+                versions = self._request_versions()
+            self.release = release_named_in(versions) or self._older_release()
+            if self.release is None:
+                self.api_versions = {key: span for key, span in self.api_versions.items() if key < FIRST_PRIVATE_KEY}
         except BaseException:
             self.close()
             raise
@@ -160,6 +176,8 @@ class Connection:
         if monotonic_s() >= self._next_login_s:
             self._log_in()
         header = self._next_header(request, self.version(_api_of(request), max_version=max_version))
+        if self.release is None:
+            request = without_private_tags(request)
         response: R | None = None
 
         def receive() -> R:
@@ -168,6 +186,8 @@ class Connection:
                 with self._request():
                     self._receive_started = None
                     response = _receive(self._socket, response_class, header)
+                if self.release is None:
+                    drop_private_tags(response)
                 if throttle_ms := getattr(response, "throttle_time_ms", 0):
                     self._muted_until_s = monotonic_s() + min(throttle_ms / 1000, THROTTLE_S_MAX)
             return response
@@ -203,7 +223,8 @@ class Connection:
     def close(self) -> None:
         self._socket.close()
 
-    def _request_versions(self) -> dict[int, tuple[int, int]]:
+    def _request_versions(self) -> ApiVersionsResponse:
+        """Set `api_versions`, and return the whole response."""
         request = ApiVersionsRequest(client_software_name="millstream", client_software_version="0")
         with self._request():
             response = self._exchange(request, ApiVersionsResponse, 3)
@@ -212,7 +233,16 @@ class Connection:
         if response.error_code != ErrorCode.NONE:
             code = ErrorCode(response.error_code)
             raise ClientError(f"the broker at {self.address} rejected the ApiVersions request: {code.name}")
-        return {entry.api_key: (entry.min_version, entry.max_version) for entry in response.api_keys}
+        self.api_versions = {entry.api_key: (entry.min_version, entry.max_version) for entry in response.api_keys}
+        return response
+
+    def _older_release(self) -> str | None:
+        if ApiKey.DESCRIBE_CLUSTER not in self.api_versions or not may_be_older_release(self.api_versions):
+            return None
+        request = DescribeClusterRequest(unknown_tagged_fields=[(RELEASE_TAG, b"")])
+        with self._request():
+            response = self._exchange(request, DescribeClusterResponse, self.version(ApiKey.DESCRIBE_CLUSTER))
+        return release_named_in(response)
 
     def _log_in(self) -> None:
         # Imported late, to keep the start of the commands fast that need no login.

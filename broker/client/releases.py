@@ -13,7 +13,6 @@ from millstream.broker.client.connection import CLIENT_ID, Address, Connection
 from millstream.broker.client.errors import ClientError
 from millstream.protocol import KafkaError, ProtocolError
 from millstream.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
-from millstream.protocol.messages.cluster import RELEASE_TAG, DescribeClusterRequest, DescribeClusterResponse
 from millstream.protocol.messages.metadata import MetadataResponseBroker
 
 # A broker that hangs must not delay the description of a cluster for long.
@@ -29,14 +28,8 @@ def releases_of(bootstrap: Bootstrap, addresses: Sequence[Address]) -> list[str 
 
 
 def release_of(connection: Connection) -> str | None:
-    """None if the broker is not Millstream, or does not answer."""
-    request = DescribeClusterRequest(unknown_tagged_fields=[(RELEASE_TAG, b"")])
-    try:
-        response = connection.send(request, DescribeClusterResponse)
-    except (ClientError, KafkaError, ProtocolError):
-        return None
-    release = dict(response.unknown_tagged_fields or ()).get(RELEASE_TAG)
-    return None if release is None else bytes(release).decode(errors="replace")
+    """None if the broker is not Millstream."""
+    return connection.release
 
 
 def known_releases(bootstrap: Bootstrap, brokers: Sequence[MetadataResponseBroker]) -> dict[int, str]:

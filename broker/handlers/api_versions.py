@@ -4,7 +4,7 @@ The response header is v0 in every version, because the client does not know yet
 v3 is flexible, adds the name and version of the client's software (KIP-511), and lists features (KIP-584). v4 adds the
 features whose lowest level is 0: Java clients that send v3 refuse them (KAFKA-17492). In v5, the client can name the
 cluster and the node that it expects. Other nodes send this request, too (network/peer_versions.py). Only they and
-the command line of this project learn of private APIs.
+the command line of this project learn of private APIs, and of the release, by which they recognise Millstream.
 
 Not implemented:
 - features of missing parts, such as eligible.leader.replicas.version: they are not listed.
@@ -17,6 +17,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 
+from millstream import __version__
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import SUPPORTED, finalized
 from millstream.broker.network import Api, identity_field, incarnation_in
@@ -31,6 +32,7 @@ from millstream.protocol.messages.api_versions import (
     FinalizedFeatureKey,
     SupportedFeatureKey,
 )
+from millstream.protocol.messages.cluster import RELEASE_TAG
 
 SOFTWARE_NAME = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 SOFTWARE_NAME_MIN_VERSION = 3
@@ -72,6 +74,8 @@ def handle(
     if software.is_node:
         context.session.claimed_incarnation = incarnation_in(request)
         response.unknown_tagged_fields = identity_field(services.node_id, _visible_cluster_id(services, context))
+    elif software.is_millstream:
+        response.unknown_tagged_fields = [(RELEASE_TAG, __version__.encode())]
     return response
 
 

@@ -17,7 +17,8 @@ from millstream.protocol.schema import (
     field,
 )
 
-# A tagged field of this project. If a DescribeCluster request has it, the response has the node's release as text.
+# A tagged field of this project: the node's release as text. It is in the ApiVersions response to Millstream's own
+# client, and in the response to a DescribeCluster request that has this tag.
 RELEASE_TAG = 10_010
 # Our tagged field of a broker: the name of its machine, in UTF-8.
 MACHINE_TAG = 10_002

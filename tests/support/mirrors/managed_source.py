@@ -90,6 +90,7 @@ class ManagedSource(Proxied):
 
     def _offer(self, _, ask):
         offered = ask()
+        offered.unknown_tagged_fields = None  # the release of Millstream
         offered.api_keys = [each for each in offered.api_keys if each.api_key in self._versions]
         for each in offered.api_keys:
             each.min_version, each.max_version = self._versions[each.api_key]

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from concurrent.futures import CancelledError
 from typing import TypeVar
 
+from millstream import __version__
 from millstream.broker.client.client import Bootstrap, Client
 from millstream.broker.client.connection import Address, Connection
 from millstream.broker.client.errors import ClientError, TimedOut, Unreachable
@@ -67,6 +68,9 @@ class BlockingClient(Client):
 
 class _Connection(Connection):
     """A connection without a socket: the event loop sends its requests."""
+
+    # During an upgrade, the node may still run the previous release.
+    release = __version__
 
     def __init__(self, connect: Connect, node_id: int, loop: asyncio.AbstractEventLoop, timeout_s: float) -> None:
         self.address = f"node {node_id}"
