@@ -73,6 +73,7 @@ class Kind(StrEnum):
     CLOCK_WRONG = "clock_wrong"
     SETTINGS_DIFFER = "settings_differ"
     SETTING_WITHOUT_EFFECT = "setting_without_effect"
+    SETUP_HELD_BACK = "setup_held_back"
     TRANSACTION_HANGS = "transaction_hangs"
     BACKGROUND_TASK_FAILS = "background_task_fails"
     OUTSIDE_SERVICE_FAILS = "outside_service_fails"

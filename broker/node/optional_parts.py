@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from millstream.broker.extensions.schemas.registry import SchemaRegistry
     from millstream.broker.extensions.setup.node_checks import StartSetup
     from millstream.broker.extensions.setup.node_reset import NodeReset
+    from millstream.broker.extensions.setup.node_setup import NodeSetup
     from millstream.broker.extensions.telemetry.apis import ClientTelemetry
     from millstream.broker.extensions.tiering.object_store import ObjectStore
     from millstream.broker.extensions.tiering.tiering import Tiering
@@ -71,6 +72,7 @@ class OptionalParts:
         self._mirroring: Mirroring | None = None
         self._rewind: GroupRewind | None = None
         self._lifted: LiftedRetention | None = None
+        self._applied_setup: NodeSetup | None = None
 
     # --- checks, before anything on the disk changes -----------------------------------------------------------
 
@@ -226,7 +228,7 @@ class OptionalParts:
             return
         from millstream.broker.extensions.setup.node_setup import NodeSetup
 
-        setup = NodeSetup(
+        self._applied_setup = setup = NodeSetup(
             self._setup, services, dispatcher, self._registry, endpoints=endpoints, former=self._former_metadata
         )
         await setup.run(serve_brokers=serve_brokers, serve_clients=serve_clients, stop_requested=stop_requested)
@@ -240,9 +242,11 @@ class OptionalParts:
             await self._fault_control.start(config.test_control_port)
 
     def findings(self) -> Iterator[Finding]:
-        """What is wrong with the outside services of mirrors and telemetry, or still open after a restore."""
+        """What is wrong with the outside services of mirrors and telemetry, or still open after the start."""
         if self._rewind is not None:
             yield from self._rewind.findings()
+        if self._applied_setup is not None:
+            yield from self._applied_setup.findings()
         if self._lifted is not None:
             yield from self._lifted.findings(self._config.node_id)
         if self._mirroring is not None:

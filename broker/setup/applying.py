@@ -53,14 +53,14 @@ def plan_setup(setup: Setup, target: Target) -> Outcome:
     """What `apply_setup` would do. It raises the same errors, and changes nothing."""
     plan = _comparison(setup, target)()
     changes = [step.change for step in plan.steps if step.is_difference]
-    return Outcome(changes, plan.conflicts, plan.notes, plan.warnings)
+    return Outcome(changes, plan.conflicts, plan.notes, plan.warnings, plan.held_back)
 
 
 def apply_setup(setup: Setup, target: Target, on_change: Callable[[Change], None] = lambda change: None) -> Outcome:
     """`make_changes` for a user's file, which the cluster then notes as applied."""
     outcome = make_changes(setup, target, on_change)
     try:
-        note_applied(target.client, setup)
+        note_applied(target.client, setup, without={entry.key for entry in outcome.held_back})
     except (ClientError, KafkaError) as error:  # the file may have changed this client's own password
         outcome.warnings.append(f"A broker that starts with this file may apply these changes again: {error}")
     return outcome
@@ -96,6 +96,7 @@ def make_changes(setup: Setup, target: Target, on_change: Callable[[Change], Non
             time.sleep(COMPARE_INTERVAL_S)
         plan = compare()
     outcome.conflicts = plan.conflicts
+    outcome.held_back = plan.held_back
     return outcome
 
 

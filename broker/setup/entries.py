@@ -19,7 +19,7 @@ A node's start applies only entries that the cluster does not have (`metadata/ap
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import TypeAlias
 
 import msgspec
@@ -41,12 +41,11 @@ from millstream.protocol.messages.internal import (
 Key: TypeAlias = tuple[str, ...]
 
 
-def note_applied(client: Client, setup: Setup) -> None:
-    """Report that all of `setup` is applied, if the cluster stores that. Raises ClientError or KafkaError."""
+def note_applied(client: Client, setup: Setup, *, without: Collection[Key]) -> None:
+    """Report that the other entries are applied, if the cluster stores that. Raises ClientError or KafkaError."""
     if PrivateApiKey.APPLIED_SETUP in client.retry(client.any).api_versions and (salt := report_entries(client, [])):
-        report_entries(
-            client, [SetupEntry(key=list(key), digest=digest) for key, digest in digests_of(setup, salt).items()]
-        )
+        digests = {key: digest for key, digest in digests_of(setup, salt).items() if key not in without}
+        report_entries(client, [SetupEntry(key=list(key), digest=digest) for key, digest in digests.items()])
 
 
 def report_entries(client: Client, entries: list[SetupEntry], node_id: int = -1) -> bytes:

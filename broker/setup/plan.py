@@ -39,11 +39,28 @@ class Change:
         return f"{self.action} {self.kind} {self.name}" + (f": {self.detail}" if self.detail else "")
 
 
+@dataclass(frozen=True, slots=True)
+class HeldBack:
+    """An entry of a topic that waits until the user accepts its loss. Without a `setting`, it is the partitions."""
+
+    topic: str
+    setting: str | None
+    value: str
+
+    @property
+    def key(self) -> tuple[str, ...]:
+        """As in `entries.py`."""
+        if self.setting is None:
+            return "topic", self.topic, "partitions"
+        return "topic", self.topic, "setting", self.setting
+
+
 @dataclass(slots=True)
 class Outcome:
     """The result of planning or applying a set-up.
 
     `conflicts` name what the file asks for and no change can reach, such as fewer partitions.
+    `held_back` are those of them that the user can accept.
 
     `notes` are for people, and mean no failure: for example that a password could not be compared.
     `warnings` are notes that need attention."""
@@ -52,6 +69,7 @@ class Outcome:
     conflicts: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    held_back: list[HeldBack] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +94,7 @@ class Plan:
     conflicts: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    held_back: list[HeldBack] = field(default_factory=list)
 
     def add(self, change: Change, make: Callable[[], object]) -> None:
         self.steps.append(Step(change, make))

@@ -16,7 +16,7 @@ from millstream.broker.config.topic_configs import REMOVED_TOPIC_SETTINGS, TOPIC
 from millstream.broker.operations.settings import SettingsChange, plan_settings
 from millstream.broker.operations.topics import BROKER_DEFAULT, Growth, NewTopic, NewTopics, plan_growth
 from millstream.broker.setup.description import Group, Setup, SetupError, Topic, suggestion, texts_of
-from millstream.broker.setup.plan import Change, Plan, refused_at
+from millstream.broker.setup.plan import Change, HeldBack, Plan, refused_at
 from millstream.broker.text.printing import count_text
 from millstream.broker.text.topic_names import SCHEMAS
 from millstream.protocol import ErrorCode, KafkaError
@@ -148,6 +148,7 @@ def _plan_existing(
                 "would move its keys, and compaction would keep their old values for ever. If you accept that, run "
                 f"`millstream topics alter {topic.name} --partitions {wanted}`"
             )
+            plan.held_back.append(HeldBack(topic.name, None, str(wanted)))
             wanted = present
     plan.partition_counts[topic.name] = max(present, wanted)
     replicas = {len(partition.replica_nodes) for partition in found.partitions}
@@ -250,7 +251,10 @@ def _plan_settings(plan: Plan, client: Client, owner: Topic | Group, described: 
             f"{owner.settings[change.deleting[0]].place}: {held} can delete records of topic {owner.name}. "
             f"{' '.join(change.counts)} If you accept that, run `millstream apply --accept-loss`"
         )
-        if (harmless := _harmless_part(client, change)) is None:
+        harmless = _harmless_part(client, change)
+        applied = {} if harmless is None else harmless.alterations.set
+        plan.held_back += [HeldBack(owner.name, name, text) for name, text in different.items() if name not in applied]
+        if harmless is None:
             return {}
         change, different = harmless, dict(harmless.alterations.set)
 

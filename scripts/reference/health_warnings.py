@@ -217,6 +217,11 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "A restored node has turned off the retention of topics, to keep their old records.",
         "[Set the retention again](../operations/backup.md#keep-old-records) when you no longer need these records.",
     ),
+    Kind.SETUP_HELD_BACK: (
+        "A start has held back an entry of its set-up file, because the entry would delete records or move keys. The "
+        "topic keeps its old settings.",
+        "[Accept the loss, or correct the file](../guides/setup-file.md#after-a-restart).",
+    ),
     Kind.REPLICAS_UNKNOWN: (
         "The node has partitions on its disk that the metadata does not assign to it. The metadata was restored from "
         "a backup, or belongs to another cluster.",

@@ -8,6 +8,7 @@ another one to be ready. A thread does the work, with the clients of own_client.
 |---|---|
 | a broker or a leader is missing | tries again. Its log and its health check say why |
 | the cluster refuses something | stops |
+| an entry would delete records, or move the keys of a compacted topic | holds it back, and its health fails |
 | something cannot be changed, such as too many partitions, or an operator has changed it | warns |
 | the first records of a topic that the node had before cannot be checked | warns: their broker may be down for long |
 
@@ -20,7 +21,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -35,14 +36,17 @@ from millstream.broker.controller import REPLICAS_MAX_BY_DEFAULT, may_be_broker
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.setup.applied_setup import AppliedSetup
+from millstream.broker.extensions.setup.held_back import HeldBackEntries
 from millstream.broker.extensions.setup.node_checks import StartSetup
 from millstream.broker.extensions.setup.own_client import OwnConnections, OwnRegistry
 from millstream.broker.handler_support import Services
+from millstream.broker.health.findings import Finding
 from millstream.broker.metadata import MetadataImage, name_some
 from millstream.broker.network import Address, Dispatcher
 from millstream.broker.security import SCRAM_MECHANISMS, credential_of, salt_password
 from millstream.broker.setup import Change, Setup, SetupError
 from millstream.broker.setup.applying import Target, make_changes, plan_setup
+from millstream.broker.setup.plan import HeldBack
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError
 
 if TYPE_CHECKING:
@@ -80,6 +84,13 @@ class NodeSetup:
         self._connections = OwnConnections(services, dispatcher, "setup")
         self._address = endpoints[self._connections.name]
         self._registry = None if registry is None else OwnRegistry(self._connections, registry)
+        # The thread of each attempt adds to it, while the event loop waits.
+        self._held_back: set[HeldBack] = set()
+        self._waiting: HeldBackEntries | None = None
+
+    def findings(self) -> Iterator[Finding]:
+        if self._waiting is not None:
+            yield from self._waiting.findings(self._services.metadata.image)
 
     async def run(
         self,
@@ -131,7 +142,9 @@ class NodeSetup:
                 lambda client: AppliedSetup(of_file, client, filesystem, services.config, former=former, image=image)
             )
             unchecked = await self._apply_changes(applied.changes)
-            await self._with_client(partial(applied.store, without_records=unchecked))
+            held_back = sorted(self._held_back, key=lambda entry: entry.key)
+            await self._with_client(partial(applied.store, without_records=unchecked, held_back=held_back))
+            self._waiting = HeldBackEntries(services.config.setup_file, held_back, image)
             if applied.changes(image) != of_file:
                 await self._with_client(self._warn_of_differences)
         logger.info("the set-up is applied")
@@ -226,6 +239,7 @@ class NodeSetup:
 
     def _apply_blocking(self, setup: Setup, client: Client) -> None:
         outcome = make_changes(setup, own_target(client, self._registry, self._services), self._log)
+        self._held_back.update(outcome.held_back)
         for conflict in outcome.conflicts:
             logger.warning("the set-up differs from the cluster: %s", conflict)
         for warning in outcome.warnings:

@@ -100,6 +100,9 @@ REMEDIES = {
     Kind.GROUPS_NOT_REWOUND: [
         "broker/extensions/backup/test_first_start.py::test_restored_cluster_is_unhealthy_until_it_has_rewound_its_groups"
     ],
+    Kind.SETUP_HELD_BACK: [
+        "broker/extensions/setup/test_held_back.py::test_health_fails_after_every_start_until_its_command_has_run"
+    ],
     Kind.RETENTION_TURNED_OFF: [
         "broker/extensions/backup/test_first_start.py::test_health_names_each_topic_until_it_has_its_retention_again"
     ],
