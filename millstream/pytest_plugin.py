@@ -416,7 +416,6 @@ def _running_cluster(
     cluster.setup_file = None if setup_file is None else os.path.abspath(setup_file)
     cluster.worker_count = _worker_count(config)
     with cluster.configured(settings or {}, _warn), closing(cluster):
-        cluster.schema_registry = cluster.schema_registry or environment.get(REGISTRY_VARIABLE, "")
         yield cluster
 
 

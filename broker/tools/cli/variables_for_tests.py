@@ -18,10 +18,12 @@ if TYPE_CHECKING:
 # The address of the nodes, if they were started for tests. Commands then use no default port.
 TEST_CLUSTER_VARIABLE = "MILLSTREAM_TEST_CLUSTER"
 CONTROL_VARIABLE = "MILLSTREAM_CONTROL"
-REGISTRY_VARIABLE = "SCHEMA_REGISTRY_URL"
+COMMAND_CONFIG_VARIABLE = "MILLSTREAM_COMMAND_CONFIG"
 USERS_VARIABLE = "MILLSTREAM_USERS"
-# USER:PASSWORD, with which commands log in to the registry of a secure cluster.
-LOGIN_VARIABLE = "MILLSTREAM_TEST_LOGIN"
+# The registry for the tested program. No command reads this variable, because a suite may set it to a real registry.
+REGISTRY_VARIABLE = "SCHEMA_REGISTRY_URL"
+# The registry for commands, with the login that it needs.
+TEST_REGISTRY_VARIABLE = "MILLSTREAM_TEST_REGISTRY"
 
 
 def environment_of_test(
@@ -38,16 +40,18 @@ def environment_of_test(
     `registry` and `command_config` are empty if the cluster has none. `command_config` is None if only the user knows
     the login. `directory` is that of the cluster, or None if its nodes were not started for tests.
     `login` is that for the registry, if it needs one."""
-    # These change what commands do, or overrule the variables that tests set. So they stay unset if they are unset.
-    replaced = {"MILLSTREAM_BOOTSTRAP_SERVERS": bootstrap, "MILLSTREAM_SCHEMA_REGISTRY": with_login(registry, login)}
-    environment = {name: replaced.get(name, value) for name, value in outer.items()}
-    environment["KAFKA_BOOTSTRAP_SERVERS"] = bootstrap
+    environment = {**outer, "KAFKA_BOOTSTRAP_SERVERS": bootstrap}
+    own_registry = with_login(registry, login)
+    # A value in these changes what commands do, or overrules the variables that tests set. So an unset one becomes
+    # empty, which commands ignore, and which a `.env` file that is loaded later does not replace.
+    for name, address in (("MILLSTREAM_BOOTSTRAP_SERVERS", bootstrap), ("MILLSTREAM_SCHEMA_REGISTRY", own_registry)):
+        environment[name] = address if outer.get(name) else ""
     users = str(directory / USERS_DIRECTORY) if directory and command_config else ""
     optional = {
         REGISTRY_VARIABLE: registry,
-        "MILLSTREAM_COMMAND_CONFIG": command_config,
+        COMMAND_CONFIG_VARIABLE: command_config,
         USERS_VARIABLE: users,
-        LOGIN_VARIABLE: login,
+        TEST_REGISTRY_VARIABLE: own_registry,
     }
     for name, value in optional.items():
         if value:

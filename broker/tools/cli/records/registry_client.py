@@ -9,12 +9,7 @@ import typer
 from millstream.broker.client.client import Client, parse_addresses
 from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.client.registry import RegistryClient
-from millstream.broker.tools.cli.variables_for_tests import (
-    LOGIN_VARIABLE,
-    REGISTRY_VARIABLE,
-    TEST_CLUSTER_VARIABLE,
-    with_login,
-)
+from millstream.broker.tools.cli.variables_for_tests import TEST_CLUSTER_VARIABLE, TEST_REGISTRY_VARIABLE
 
 
 def registry_of(client: Client, url: str) -> RegistryClient:
@@ -30,6 +25,6 @@ def registry_of_test(client: Client) -> str | None:
     bootstrap = os.environ.get(TEST_CLUSTER_VARIABLE)
     if not bootstrap or set(client.bootstrap.addresses).isdisjoint(parse_addresses(bootstrap)):
         return None
-    if not os.environ.get(REGISTRY_VARIABLE):
+    if not os.environ.get(TEST_REGISTRY_VARIABLE):
         raise InvalidArgument("the test's cluster has no schema registry: start it with schema.registry.enable=true")
-    return with_login(os.environ[REGISTRY_VARIABLE], os.environ.get(LOGIN_VARIABLE, ""))
+    return os.environ[TEST_REGISTRY_VARIABLE]

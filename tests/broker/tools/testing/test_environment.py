@@ -1,5 +1,6 @@
 """The commands that a test runs reach its own cluster, whatever the shell names."""
 
+import os
 import subprocess
 import sys
 
@@ -107,14 +108,14 @@ os.environ["SCHEMA_REGISTRY_URL"] = "mock://of-conftest"
 
 @pytest.fixture(scope="session", autouse=True)
 def own_variables():
-    os.environ.update(KAFKA_ADMIN_PORT="1", MILLSTREAM_SCHEMA_REGISTRY="of-fixture")
+    os.environ.update(KAFKA_TOPIC="of-fixture")
 """
 TEST_OF_VARIABLES = """
 import os
 
 def test_variables(millstream):
-    names = "SCHEMA_REGISTRY_URL", "KAFKA_ADMIN_PORT", "MILLSTREAM_SCHEMA_REGISTRY", "MILLSTREAM_COMMAND_CONFIG"
-    assert [os.environ.get(name) for name in names] == ["mock://of-conftest", "1", "of-fixture", None]
+    names = "SCHEMA_REGISTRY_URL", "KAFKA_TOPIC", "MILLSTREAM_COMMAND_CONFIG"
+    assert [os.environ.get(name) for name in names] == ["mock://of-conftest", "of-fixture", ""]
 """
 
 
@@ -126,6 +127,49 @@ def test_variables_of_the_suite_stay_and_those_of_the_shell_are_removed(workers,
     (tmp_path / "conftest.py").write_text(CONFTEST)
     (tmp_path / "test_application.py").write_text(TEST_OF_VARIABLES)
     output = run_application_tests(tmp_path, f"--numprocesses={workers}")
+    assert "1 passed in" in output, output
+
+
+TEST_WITH_DOTENV = """
+import os, pathlib, subprocess, sys
+
+def load_dotenv():
+    for line in pathlib.Path(".env").read_text().splitlines():
+        os.environ.setdefault(*line.split("=", 1))
+
+def command(*words):
+    return subprocess.run([sys.executable, "-m", "millstream", *words], capture_output=True, text=True)
+
+if not os.environ.get("LOADS_LATE"):
+    load_dotenv()
+
+def test_commands(millstream):
+    load_dotenv()
+    assert "the test's cluster has no schema registry" in command("schemas", "create", "a", "order.avsc").stderr
+    assert command("topics", "create", "own").returncode == 0
+    assert millstream.topics() == ["own"]
+"""
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("around", "loads_late"), [([], ""), ([], "yes"), ([*CLUSTER_RUN, "--"], "")], ids=["early", "late", "cluster run"]
+)
+def test_commands_ignore_the_real_cluster_of_a_dotenv_file(real, around, loads_late, tmp_path, monkeypatch):
+    names = [
+        "MILLSTREAM_BOOTSTRAP_SERVERS",
+        "MILLSTREAM_SCHEMA_REGISTRY",
+        "SCHEMA_REGISTRY_URL",
+        "MILLSTREAM_COMMAND_CONFIG",
+    ]
+    (tmp_path / ".env").write_text("".join(f"{name}={os.environ[name]}\n" for name in names))
+    for name in names:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("LOADS_LATE", loads_late)
+    (tmp_path / "test_application.py").write_text(TEST_WITH_DOTENV)
+
+    output = run_application_tests(tmp_path, around=around)
+
     assert "1 passed in" in output, output
 
 
@@ -141,12 +185,16 @@ def changed(outer, **cluster):
     return environment_of_test(outer, **given | cluster)
 
 
+EMPTY = {"MILLSTREAM_BOOTSTRAP_SERVERS": "", "MILLSTREAM_SCHEMA_REGISTRY": ""}
+
+
 def test_registry_and_login_of_the_shell_are_removed_when_the_cluster_has_none():
     outer = {"SCHEMA_REGISTRY_URL": "real", "MILLSTREAM_SCHEMA_REGISTRY": "real", "MILLSTREAM_COMMAND_CONFIG": "real"}
-    assert changed(outer) == {"KAFKA_BOOTSTRAP_SERVERS": "test:1", "MILLSTREAM_SCHEMA_REGISTRY": ""}
+    assert changed(outer) == {"KAFKA_BOOTSTRAP_SERVERS": "test:1", **EMPTY}
 
 
 def test_produce_encodes_nothing_unasked_and_a_login_that_only_the_user_knows_stays():
     outer = {"MILLSTREAM_COMMAND_CONFIG": "own", "HOME": "/home"}
-    expected = {**outer, "KAFKA_BOOTSTRAP_SERVERS": "test:1", "SCHEMA_REGISTRY_URL": "http://test:2"}
+    registries = dict.fromkeys(["SCHEMA_REGISTRY_URL", "MILLSTREAM_TEST_REGISTRY"], "http://test:2")
+    expected = {**outer, **EMPTY, **registries, "KAFKA_BOOTSTRAP_SERVERS": "test:1"}
     assert changed(outer, registry="http://test:2", command_config=None) == expected
