@@ -2,7 +2,7 @@
 
 A key must go where producers will write it next: see `partitioners.py`. A record that names its partition keeps it,
 unless the user has chosen a partitioner, or it is of an export from a topic with another partition count. Then the key
-is placed again: with the partitioner that the topic proves, or else the export, or else with Java's.
+is placed again: by the same rule, except that the export's own partitioner comes first if the topic's keys fit it.
 
 The first of these gives the partition count of an export:
 
@@ -20,7 +20,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Container
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cache, cached_property
+from functools import cached_property
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -28,20 +28,19 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.new_records import NewRecords
 from millstream.broker.client.producer import Producer
+from millstream.broker.operations.key_samples import KeySampler, Sample
 from millstream.broker.operations.merged_keys import MergedKeys
 from millstream.broker.operations.old_records import TopicRetentionCheck
-from millstream.broker.operations.partitioners import Partitioner, Sample, TopicKeys, compacts, proof_of
+from millstream.broker.operations.partitioners import Partitioner, TopicKeys
 from millstream.protocol import KafkaError
 
 # How many keys of an export are examined.
 EXPORT_KEYS_MAX = 400
 # Chosen partitions must look like those of another count only once in so many times.
 OTHER_COUNT_ODDS_MIN = 1_000_000
+# So many keys can show a count. More are needed if all are in partition 0, because similar keys have similar CRCs.
+KEYS_MIN, FIRST_PARTITION_KEYS_MIN = 3, 100
 MOVED = "the records are from a topic with another number of partitions, so the keys have chosen the partitions"
-MAY_MISS = (
-    "the keys of the topic cannot be read, so tombstones go where Java's client places their keys. They delete nothing "
-    "that librdkafka has placed elsewhere: choose a partitioner, or ask for the permission READ"
-)
 
 
 class Origin(NamedTuple):
@@ -53,8 +52,7 @@ class Origin(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Wish:
-    """`keeps_partitions` turns the rule for exports off. `note` gets a sentence if that rule changes records, or if
-    a tombstone may miss its key.
+    """`keeps_partitions` turns the rule for exports off. `note` gets a sentence if that rule changes records.
 
     `unreadable` are topics whose keys the user is known to have no permission for. `is_compacted` describes a topic
     that no client can ask about."""
@@ -74,38 +72,31 @@ class Placement:
     def __init__(self, partition_count: int, wish: Wish, client: Client | None = None, topic: str = "") -> None:
         self.origin: Origin | None = None
         self._count, self._wish, self._client, self._topic = partition_count, wish, client, topic
-        self._keys = self._keys_of(topic, partition_count)
+        self._keys = client and TopicKeys(client, topic, partition_count, may_read=topic not in wish.unreadable)
         self._exported: Sample = set()
         self._examined_count = 0
         self._moves_with: Partitioner | None = None
         self._merge = MergedKeys(wish.note)
-        self._note_once = cache(wish.note)
 
     def place(self, records: NewRecords) -> NewRecords:
         """Set `origin` before, if the records are exported. Raises UnknownPartition."""
-        partitioner = self._wish.partitioner
+        chosen = self._wish.partitioner
         if self.origin is not None and not self._wish.keeps_partitions:
-            partitioner = partitioner or self._moves_with or self._judge_export(records)
-            if partitioner is not None and self._is_compacted is not False:
+            if chosen is None and self._moves_with is None:
+                self._moves_with = self._judge_export(records)
+            if (chosen or self._moves_with) and self._is_compacted is not False:
                 records = self._merge.without_superseded(records, is_certain=bool(self._is_compacted))
             if records.first_outside(self._count) is not None:
                 records = records._replace(partitions=[each and each % self._count for each in records.partitions])
-        if partitioner is not None:
-            return partitioner.place(records.placed_by_key(), self._count)
-        if self._client is None or None not in records.partitions or not any(records.keys):
-            return records
-        if self._count > 1 and (self._keys is None or self._keys.is_unknown) and self._deletes_keys(records):
-            self._note_once(MAY_MISS)
-        return records if self._keys is None else self._keys.place(records)
-
-    def _deletes_keys(self, records: NewRecords) -> bool:
-        """Whether a tombstone needs a partition, in a topic that may be compacted."""
-        if None not in records.values or self._is_compacted is False:
-            return False
-        return any(each.key and each.value is None and each.partition is None for each in records.rows())
+        if chosen is not None:
+            return chosen.place(records.placed_by_key(), self._count)
+        if self._moves_with is not None:
+            records = records.placed_by_key()
+        preferred = self._moves_with or Partitioner.JAVA
+        return self._keys.place(records, preferred) if self._keys else preferred.place(records, self._count)
 
     def _judge_export(self, records: NewRecords) -> Partitioner | None:
-        """The partitioner that places all keys from this block on. None if the block keeps its partitions."""
+        """The export's partitioner, if all keys are placed again from this block on. None if they stay."""
         assert self.origin is not None
         source_count = self.origin.partition_count or 0
         # The first line may not speak for the others: its topic can have grown, or be one of several.
@@ -120,36 +111,47 @@ class Placement:
             is_other = is_other or self._shows_other_count()
         if not is_other:
             return None
-        proof = (self._keys and self._keys.proof) or proof_of(self._exported, source_count)
-        if proof is None and (source := self._local_source()):
-            proof = source.proof  # the first block of a pipe can have few keys
-        self._moves_with = proof.partitioner if proof else Partitioner.JAVA
         self._wish.note(MOVED)
-        return self._moves_with
+        return self._partitioner_of_export(source_count)
+
+    def _partitioner_of_export(self, source_count: int) -> Partitioner:
+        candidates = [(self._exported, source_count)]
+        if self._has_local_source():  # the first block of a pipe can have few keys
+            candidates.insert(0, (self._local_keys, self._local_count))
+        for keys, count in candidates:
+            for partitioner in Partitioner:
+                if count and partitioner.fits(keys, count):
+                    return partitioner
+        # The lines name no count, or the keys are from before their topic has grown.
+        return Partitioner.LIBRDKAFKA if _shows_a_count(self._exported, Partitioner.LIBRDKAFKA) else Partitioner.JAVA
 
     def _shows_other_count(self) -> bool:
-        if self._local_source():
+        if self._has_local_source():
             return self._local_count != self._count
-        proof = proof_of(self._exported, self._count)
-        return (
-            proof is not None
-            and proof.strength >= math.log(OTHER_COUNT_ODDS_MIN)
-            and proof.partitioner.fits(self._exported, proof.partition_count)
-            and not proof.partitioner.fits(self._exported, self._count)
+        return any(
+            _shows_a_count(self._exported, partitioner) and not partitioner.fits(self._exported, self._count)
+            for partitioner in Partitioner
         )
 
-    def _local_source(self) -> TopicKeys | None:
-        """The name alone proves nothing, because clusters of one team have the same names."""
-        return self._local_keys if self._local_keys and self._local_keys.agrees_with(self._exported) else None
+    def _has_local_source(self) -> bool:
+        """Whether the topic with the export's name has some of its keys, and each of them in the same partition.
+
+        The name alone proves nothing, because clusters of one team have the same names."""
+        local_keys = {key for key, _ in self._local_keys}
+        shared = {(key, partition) for key, partition in self._exported if key in local_keys}
+        return bool(shared) and shared <= self._local_keys
 
     @cached_property
-    def _local_keys(self) -> TopicKeys | None:
-        return self._keys_of(self.origin.topic, self._local_count) if self.origin and self._local_count else None
+    def _local_keys(self) -> Sample:
+        if not (self._client and self.origin and self._local_count) or self.origin.topic in self._wish.unreadable:
+            return set()
+        sampler = KeySampler(self._client, self.origin.topic, self._local_count)
+        return {pair for keys in sampler.read(with_oldest=True) for pair in keys}
 
-    @cached_property
+    @property
     def _is_compacted(self) -> bool | None:
         """None if that is unknown."""
-        return compacts(self._client, self._topic) if self._client else self._wish.is_compacted
+        return self._keys.is_compacted if self._keys else self._wish.is_compacted
 
     @cached_property
     def _local_count(self) -> int:
@@ -160,10 +162,16 @@ class Placement:
                 return len(client.retry(lambda: client.metadata([name])).topics[0].partitions)
         return 0
 
-    def _keys_of(self, topic: str, partition_count: int) -> TopicKeys | None:
-        if self._client is None or topic in self._wish.unreadable:
-            return None
-        return TopicKeys(self._client, topic, partition_count)
+
+def _shows_a_count(sample: Sample, partitioner: Partitioner) -> bool:
+    """Whether many keys all fit the partitioner with one partition count, whichever that is."""
+    key_count = len({key for key, _ in sample})
+    last_partition = max((partition for _, partition in sample), default=0)
+    if key_count < (KEYS_MIN if last_partition else FIRST_PARTITION_KEYS_MIN):
+        return False
+    count = math.gcd(*(partitioner.hash_of(key) - partition for key, partition in sample))
+    # One key is needed to find the count. Each other one fits it by chance once in `count` times.
+    return count > last_partition and math.log(count) * (key_count - 1) >= math.log(OTHER_COUNT_ODDS_MIN)
 
 
 class Import(Producer):
@@ -189,5 +197,5 @@ class Import(Producer):
 
     def write(self, records: NewRecords) -> None:
         """Place and write one block. Raises UnknownPartition before it writes anything, or what `flush` raises."""
-        self.add_all(self.placement.place(records))
+        self.add_all(self.placement.place(records) if self._fixed_partition is None else records)
         self.flush()

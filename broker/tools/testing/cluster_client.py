@@ -138,7 +138,9 @@ class ClusterClient:
             try:
                 Import(client, topic, Wish(Partitioner(partitioner) if partitioner else None)).write(block)
             except UnknownPartition as error:
-                raise ClusterError(f'{error}. Pass partitioner="librdkafka" or partitioner="java"') from None
+                raise ClusterError(
+                    f'{error}. To write the record, pass partitioner="librdkafka" or partitioner="java"'
+                ) from None
 
         self._ask(write)
 

@@ -3,23 +3,25 @@
 import confluent_kafka
 import pytest
 from support.thread_node import ThreadNode
+from support.waiting import wait_until
 
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.topics import add_partitions, create_topic
 from millstream.broker.operations import merged_keys
-from millstream.broker.operations.imports import MAY_MISS, Import, Origin, Placement, Wish
-from millstream.broker.operations.partitioners import SAMPLE_OFFSETS, Partitioner, UnknownPartition, proof_of
+from millstream.broker.operations.imports import Import, Origin, Placement, Wish
+from millstream.broker.operations.key_samples import SAMPLE_RECORDS
+from millstream.broker.operations.partitioners import Partitioner, UnknownPartition
 
 JAVA, LIBRDKAFKA = Partitioner
-KEYS = [b"c%d" % number for number in range(8 * SAMPLE_OFFSETS)]
+KEYS = [b"c%d" % number for number in range(8 * SAMPLE_RECORDS)]
 COMPACTED = {"cleanup.policy": "compact"}
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    with ThreadNode(tmp_path_factory.mktemp("node")) as running:
+    with ThreadNode(tmp_path_factory.mktemp("node"), {"log.cleaner.backoff.ms": "100"}) as running:
         yield running
 
 
@@ -35,9 +37,9 @@ def partitions_of(records, count):
     return [JAVA.partition_of(each.key, count) if each.partition is None else each.partition for each in records.rows()]
 
 
-def chosen(node, topic, keys, value=b"v"):
+def chosen(node, topic, keys, value=b"v", **wish):
     count = len(node.client.partitions(topic))
-    return partitions_of(Placement(count, Wish(), node.client, topic).place(block(keys, value)), count)
+    return partitions_of(Placement(count, Wish(**wish), node.client, topic).place(block(keys, value)), count)
 
 
 def homes(partitioner, keys, count):
@@ -61,90 +63,104 @@ def test_partitioner_agrees_with_a_real_producer(node, topic, ours, settings):
 
 
 @pytest.mark.parametrize("partitioner", Partitioner)
-@pytest.mark.parametrize(("before", "after", "keys"), [(3, 3, 8), (2, 2, 400), (40, 40, 400), (2, 5, 30), (6, 7, 400)])
-def test_keys_follow_the_partitioner_that_the_topic_proves(node, topic, partitioner, before, after, keys):
-    create_topic(node.client, topic, partitions=before, configs=COMPACTED)
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+@pytest.mark.parametrize(("count", "keys"), [(3, 8), (2, 400), (40, 400)])
+def test_keys_follow_the_partitioner_that_all_keys_fit(node, topic, partitioner, policy, count, keys):
+    create_topic(node.client, topic, partitions=count, configs={"cleanup.policy": policy})
     write(node, topic, KEYS[:keys], partitioner)
-    if after > before:
-        add_partitions(node.client, topic, after)
 
-    assert chosen(node, topic, KEYS) == homes(partitioner, KEYS, after)
+    assert chosen(node, topic, KEYS) == chosen(node, topic, KEYS, None) == homes(partitioner, KEYS, count)
 
 
-def test_some_other_keys_do_not_hide_librdkafka(node, topic):
-    create_topic(node.client, topic, partitions=3)
-    write(node, topic, KEYS, LIBRDKAFKA)
-    write(node, topic, KEYS[:20], JAVA)
+@pytest.mark.parametrize(("fits_java", "partitioner"), [(True, JAVA), (False, LIBRDKAFKA)])
+def test_one_key_of_librdkafka_decides_unless_it_also_fits_java(node, topic, fits_java, partitioner):
+    create_topic(node.client, topic, partitions=3, configs=COMPACTED)
+    key = next(key for key in KEYS if (JAVA.partition_of(key, 3) == LIBRDKAFKA.partition_of(key, 3)) == fits_java)
+    write(node, topic, [key], LIBRDKAFKA)
 
-    assert chosen(node, topic, KEYS) == homes(LIBRDKAFKA, KEYS, 3)
-
-
-@pytest.mark.parametrize("count", [2, 3, 5000])
-def test_one_key_proves_nothing(count):
-    assert not any(proof_of({(key, LIBRDKAFKA.partition_of(key, count))}, count) for key in KEYS)
+    assert chosen(node, topic, KEYS) == homes(partitioner, KEYS, 3)
 
 
-@pytest.mark.parametrize("keys", [KEYS[:1], [key for key in KEYS if not LIBRDKAFKA.partition_of(key, 2)][:40]])
-def test_keys_of_a_topic_that_had_one_partition_are_placed_by_java(node, topic, keys):
-    create_topic(node.client, topic, partitions=1)
-    write(node, topic, keys)
-    add_partitions(node.client, topic, 2)
-
-    assert chosen(node, topic, KEYS) == homes(JAVA, KEYS, 2)
-
-
-@pytest.mark.parametrize("keys", [[], [None, b""], KEYS], ids=["empty", "no keys", "chosen partition"])
-def test_topic_without_a_proof_gets_javas_partitions(node, topic, keys):
-    create_topic(node.client, topic, partitions=3)
+@pytest.mark.parametrize(("keys", "policy"), [([], "compact"), ([b""], "compact"), ([None, b""], "delete")])
+def test_topic_without_keys_gets_javas_partitions(node, topic, keys, policy):
+    create_topic(node.client, topic, partitions=3, configs={"cleanup.policy": policy})
     write(node, topic, keys, partition=1)
 
     assert chosen(node, topic, KEYS) == chosen(node, topic, KEYS, None) == homes(JAVA, KEYS, 3)
 
 
-def test_few_keys_of_librdkafka_stay_and_new_ones_are_placed_by_java(node, topic):
+def add_one_key_of_java(node, topic, count):
+    """Into the last partition, where librdkafka would not place it."""
+    key = next(key for key in KEYS if JAVA.partition_of(key, count) == count - 1 != LIBRDKAFKA.partition_of(key, count))
+    write(node, topic, [key], JAVA)
+
+
+MIXTURES = {
+    "two partitioners": add_one_key_of_java,
+    "added partitions": lambda node, topic, count: add_partitions(node.client, topic, count + 1),
+    "chosen partition": lambda node, topic, count: write(node, topic, KEYS[:9], partition=1),
+}
+
+
+@pytest.mark.parametrize("mixture", MIXTURES)
+def test_ordinary_topic_whose_keys_fit_neither_gets_javas_partitions(node, topic, mixture):
+    create_topic(node.client, topic, partitions=20)
+    write(node, topic, KEYS, LIBRDKAFKA)
+    MIXTURES[mixture](node, topic, 20)
+    count = len(node.client.partitions(topic))
+
+    assert chosen(node, topic, KEYS) == chosen(node, topic, KEYS, None) == homes(JAVA, KEYS, count)
+
+
+@pytest.mark.parametrize("mixture", MIXTURES)
+def test_compacted_topic_whose_keys_fit_neither_gets_keys_only_after_a_choice(node, topic, mixture):
+    create_topic(node.client, topic, partitions=20, configs=COMPACTED)
+    write(node, topic, KEYS, LIBRDKAFKA)
+    MIXTURES[mixture](node, topic, 20)
+    count = len(node.client.partitions(topic))
+
+    for value in (b"v", None):
+        with pytest.raises(UnknownPartition, match=r"fit neither.*records erase"):
+            chosen(node, topic, [b"new"], value)
+    assert chosen(node, topic, KEYS, partitioner=LIBRDKAFKA) == homes(LIBRDKAFKA, KEYS, count)
+    named = block(KEYS, partition_of=lambda key: 1)
+    assert Placement(count, Wish(), node.client, topic).place(named) == named
+
+
+def test_oldest_keys_do_not_count_in_an_ordinary_topic(node, topic):
     create_topic(node.client, topic, partitions=3)
-    few = [key for key in KEYS if LIBRDKAFKA.partition_of(key, 3) == 2 != JAVA.partition_of(key, 3)][:2]
-    write(node, topic, few, LIBRDKAFKA)
+    write(node, topic, KEYS, JAVA)
+    write(node, topic, KEYS, LIBRDKAFKA)
 
-    assert chosen(node, topic, [*few, *KEYS[100:]]) == [2, 2, *homes(JAVA, KEYS[100:], 3)]
+    assert chosen(node, topic, KEYS) == homes(LIBRDKAFKA, KEYS, 3)
 
 
-def test_compacted_topic_with_its_own_partitioner_refuses_only_a_key_that_it_may_have(node, topic):
+def test_oldest_keys_count_in_a_compacted_topic_also_behind_a_gap(node, topic):
+    create_topic(node.client, topic, partitions=2, configs=COMPACTED | {"max.compaction.lag.ms": "1"})
+    fitting = [key for key in KEYS if JAVA.partition_of(key, 2) == 0]
+    stray = next(key for key in KEYS if JAVA.partition_of(key, 2) == 1)
+    write(node, topic, [*fitting, stray, *fitting], partition=0)
+    one = (topic, 0)
+    wait_until(lambda: next(consume(node.client, Progress({one: 0})))[1].keys[0] == stray)
+
+    with pytest.raises(UnknownPartition, match="fit neither"):
+        chosen(node, topic, KEYS)
+
+
+def test_only_tombstones_are_refused_if_the_keys_cannot_be_read(node, topic):
     create_topic(node.client, topic, partitions=3, configs=COMPACTED)
-    write(node, topic, KEYS[:40], partition=2)
-    assert chosen(node, topic, [*KEYS[:40], b"c99"]) == [*[2] * 40, JAVA.partition_of(b"c99", 3)]
 
-    write(node, topic, KEYS, partition=2)
-    assert chosen(node, topic, [KEYS[0], KEYS[-1]], None) == [2, 2]
-    with pytest.raises(UnknownPartition):
-        chosen(node, topic, [KEYS[200]])
+    with pytest.raises(UnknownPartition, match=r"cannot be read.*records erase"):
+        chosen(node, topic, KEYS, None, unreadable=[topic])
+    assert chosen(node, topic, KEYS, unreadable=[topic]) == homes(JAVA, KEYS, 3)
+    assert chosen(node, topic, KEYS, None, unreadable=[topic], partitioner=JAVA) == homes(JAVA, KEYS, 3)
 
 
-@pytest.mark.parametrize("policy", ["delete", "compact"])
-def test_tombstone_also_reaches_the_former_partition_of_a_compacted_key(node, topic, policy):
-    create_topic(node.client, topic, partitions=2, configs={"cleanup.policy": policy})
-    write(node, topic, KEYS)
-    add_partitions(node.client, topic, 5)
-    moves = {JAVA.partition_of(key, 2) != JAVA.partition_of(key, 5): key for key in KEYS[:20]}
-
-    found = chosen(node, topic, [moves[False], moves[True]], None)
-
-    former = homes(JAVA, [moves[True]], 2) if policy == "compact" else []
-    assert found == [*homes(JAVA, [moves[False], moves[True]], 5), *former]
-
-
-@pytest.mark.parametrize(
-    ("policy", "count", "is_warned"), [("compact", 3, True), ("compact", 1, False), ("delete", 3, False)]
-)
-def test_tombstone_of_a_user_who_may_not_read_gets_one_note_if_it_can_miss(node, topic, policy, count, is_warned):
+@pytest.mark.parametrize(("policy", "count"), [("compact", 1), ("delete", 3)])
+def test_null_value_that_cannot_miss_a_key_needs_no_sample(node, topic, policy, count):
     create_topic(node.client, topic, partitions=count, configs={"cleanup.policy": policy})
-    notes = []
-    placement = Placement(count, Wish(note=notes.append, unreadable=[topic]), node.client, topic)
 
-    for _ in range(2):
-        placement.place(block(KEYS, None))
-
-    assert notes == [MAY_MISS] * is_warned
+    assert chosen(node, topic, KEYS, None, unreadable=[topic]) == homes(JAVA, KEYS, count)
 
 
 def imported(records, count, source_count=None, block_size=1000):

@@ -1,6 +1,7 @@
 """Commands, the console, seed data and `Cluster` write and delete records by the same rules."""
 
 import json
+import re
 from contextlib import closing
 from functools import partial
 
@@ -93,20 +94,25 @@ def test_key_follows_the_partitioner_of_the_topic(node, ends, topic, front_end, 
     assert ends.places(topic) == {(key, partitioner.partition_of(key, 6)) for key in [*KEYS, b"new"]}
 
 
-def test_key_of_a_large_compacted_topic_with_its_own_partitioner_needs_a_choice(node, ends, topic, capfd):
+def test_key_of_a_compacted_topic_with_its_own_partitioner_needs_a_choice(node, ends, topic, capfd):
     node.create(topic, partitions=3, configs=COMPACTED)
     Import(node.client, topic, Wish(), partition=2).write(NewRecords.of(NewRecord(1, key, b"a") for key in KEYS * 2))
 
     assert run(["produce", topic, "--key", "new", "--file", ends.file("a"), "-b", node.bootstrap]) == 1
-    assert "--partition NUMBER" in capfd.readouterr().err
+    assert re.search("records erase.*--partitioner java.*--partition NUMBER", capfd.readouterr().err)
     for what, form in (("messages", {"key": "new"}), ("lines", {"lines": "new:a", "key_separator": ":"})):
         assert "fit neither" in ends.console.refusal(f"/topics/{topic}/{what}", form)[1]
     with pytest.raises(ClusterError, match="fit neither"):
         ends.cluster.produce(topic, [("new", "a")])
-    for write in WRITE_KEY.values():
-        write(ends, topic, "customer-7")
 
     assert ends.places(topic) == {(key, 2) for key in KEYS}
+
+    ends.command("produce", topic, "--key", "new", "--file", ends.file("a"), "--partitioner", "java")
+    ends.console.change(f"/topics/{topic}/messages", key="new", value="a", partitioner="java")
+    ends.console.change(f"/topics/{topic}/lines", lines="new:a", key_separator=":", partitioner="java")
+    ends.cluster.produce(topic, [("new", "a")], partitioner="java")
+    written = [record.partition for record in ends.cluster.records(topic) if record.key == b"new"]
+    assert written == [Partitioner.JAVA.partition_of(b"new", 3)] * 4
 
 
 @pytest.mark.parametrize(

@@ -56,7 +56,7 @@ FORMATS = {
 AUTO = "auto"
 _FOR_VALUES = ", without the format if each line is only a value."
 _ESCAPE = 'choose "As written"'
-_CHOOSE = f'Choose the "Partitioner for keys" (partitioner={" or ".join(Partitioner)})'
+_CHOOSE = f'To send the message, choose the "Partitioner for keys" (partitioner={" or ".join(Partitioner)})'
 _SCHEMA_ADVICE = {side: f'choose a schema in "{side.capitalize()} written as" ({side}_format)' for side in SIDES}
 
 Warn = Callable[[str], None]

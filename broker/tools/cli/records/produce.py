@@ -49,7 +49,7 @@ from millstream.protocol.messages.produce import ACKS_ALL
 from millstream.protocol.records import Compression
 
 AS_WRITTEN = "add --as-written"
-CHOOSE_PARTITION = "Add --partition NUMBER, --partitioner java, or --partitioner librdkafka"
+CHOOSE_PARTITION = "To write the record, add --partitioner java, --partitioner librdkafka, or --partition NUMBER"
 MESSAGE_BYTES_DEFAULT = 1024 * 1024
 # An input line may be this many times longer than max.message.bytes, because a JSON escape takes six bytes.
 LINE_FACTOR = 6
@@ -176,7 +176,7 @@ def produce(
     """Produce one record for each line of standard input or of a file.
 
     Records are sent as soon as their lines are read. A key goes to the same partition as with Kafka's Java client, or
-    as with librdkafka if the keys in the topic show that it writes them.
+    as with librdkafka if the topic's keys fit only that. A compacted topic whose keys fit neither needs --partitioner.
 
     With --format json, records keep their key, value, headers and timestamp. They also keep their partition, unless
     they are exported from a topic with another number of partitions, or --partition or --partitioner chooses it.

@@ -294,7 +294,7 @@ def test_key_goes_to_the_partition_of_the_topics_producers(node, console, topic,
 
 
 @pytest.mark.exhaustive
-def test_user_who_may_only_write_needs_no_partitioner(tmp_path):
+def test_user_who_may_only_write_needs_a_partitioner_only_for_a_tombstone(tmp_path):
     with SecuredCluster(tmp_path, count=1) as cluster:
         cluster.console("admin").change("/topics", name="orders", partitions=3)
         cluster.allow("alice", "write", "topic", "orders")
@@ -302,7 +302,8 @@ def test_user_who_may_only_write_needs_no_partitioner(tmp_path):
 
         for _ in range(2):
             alice.change(path, key="a", value="1")
-        alice.change(path, key="a", is_null="true")
+        assert "could miss its key" in alice.refusal(path, {"key": "a", "is_null": "true"})[1]
+        alice.change(path, key="a", is_null="true", partitioner="java")
 
 
 @pytest.mark.parametrize(("positions", "mark"), [("_0:5", "lost its newest messages"), ("", "too many partitions")])

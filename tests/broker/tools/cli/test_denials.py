@@ -8,7 +8,6 @@ import re
 import pytest
 from support.processes.broker_process import BrokerProcess
 
-from millstream.broker.operations.imports import MAY_MISS
 from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
@@ -82,7 +81,7 @@ def test_records_are_deleted_when_the_user_may_not_read_the_settings(call, tmp_p
     call("admin", ["acls", "delete", "--principal", "User:alice"])
 
 
-def test_tombstone_gets_a_warning_only_while_the_partitioner_is_unknown(call, tmp_path):
+def test_tombstone_is_refused_only_while_the_partitioner_is_unknown(call, tmp_path):
     (tmp_path / "values").write_text("a:one\nb:two\n")
     (tmp_path / "tombstones").write_text("a:\nb:\n")
     produce = ["produce", "people", "-K", ":", "--tombstones", "--file"]
@@ -92,10 +91,10 @@ def test_tombstone_gets_a_warning_only_while_the_partitioner_is_unknown(call, tm
     allow = ["acls", "create", "--allow", "User:alice", "--topic", "people", "--operation"]
     call("admin", [*allow, "write"])
 
-    assert call("alice", tombstones).count(MAY_MISS) == 1
-    assert MAY_MISS not in call("alice", [*tombstones, "--partitioner", "librdkafka"])
-    assert MAY_MISS not in call("alice", values)
-    assert MAY_MISS not in call("admin", tombstones)
+    assert "people, which may be compacted, cannot be read" in call("alice", tombstones, code=1)
+    call("admin", tombstones)
+    call("alice", [*tombstones, "--partitioner", "librdkafka"])
+    call("alice", values)
 
     call("admin", ["acls", "delete", "--principal", "User:alice"])
 

@@ -179,7 +179,13 @@ def test_copy_into_other_partitions_places_keys_unless_it_is_as_written(
 
 
 @pytest.mark.parametrize(
-    ("more", "partition"), [({"partition_count": 3}, 0), ({"partition_count": 2}, OF_JAVA), ({"partition": 7}, OF_JAVA)]
+    ("more", "partition"),
+    [
+        ({"partition_count": 3}, 0),
+        ({"partition_count": 2}, OF_LIBRDKAFKA),
+        ({"partition_count": 2, "partition": 1}, OF_JAVA),
+        ({"partition": 7}, OF_JAVA),
+    ],
 )
 def test_download_of_another_cluster_is_placed_again_if_it_has_other_partitions(node, command, topic, more, partition):
     node.create(topic, partitions=3)
@@ -260,7 +266,7 @@ def test_user_who_may_only_write_must_confirm_only_old_records(node, command, to
     command("produce T -K:", "c7:second\n")
     command("produce T --format json", aged(6))
     assert "cannot be read" in command("produce T --format json", aged(8), code=1).err
-    command("produce T -K: --tombstones", "c7:\n")
+    command("produce T -K: --tombstones --partitioner java", "c7:\n")
 
     assert counts(node, topic) == [1, 0, 3]
 
