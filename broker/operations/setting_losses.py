@@ -12,7 +12,15 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import available_offsets, found_or_end, offset_ranges, segment_reports
 from millstream.broker.client.sizes import partition_sizes
-from millstream.broker.operations.retention import POLICY, RETENTION, RETENTION_BYTES, Limits, kept_offset, limit_of
+from millstream.broker.operations.retention import (
+    POLICY,
+    RETENTION,
+    RETENTION_BYTES,
+    UNLIMITED,
+    Limits,
+    kept_offset,
+    limit_of,
+)
 from millstream.broker.text.printing import count_text, duration_text, size_text
 from millstream.broker.wire.segment_reports import SegmentReport
 from millstream.protocol import KafkaError, TopicPartition
@@ -99,8 +107,11 @@ def _number(text: str) -> float:
 class Loss:
     """The offsets that a topic loses under its new settings: from `certain` to `possible`, of all its `offsets`.
 
-    `next_offsets` expire in `next_ms`, unless their segments get newer records. `is_caused` is False if the change is
-    known to delete nothing within `SOON_MS` that the former settings would keep."""
+    `next_offsets` expire in `next_ms`, unless their segments get newer records. `excess_bytes` are beyond the new size,
+    and stay only until producers write more.
+
+    A plan assumes that producers go on, so that every segment ends. `is_caused` is therefore False only if no record
+    is beyond the new limits, except those that the former limits delete, too."""
 
     topic: str
     offsets: int = 0
@@ -108,6 +119,7 @@ class Loss:
     possible: int = 0
     next_offsets: int = 0
     next_ms: float = math.inf
+    excess_bytes: int = 0
     unknown_partitions: int = 0
     is_caused: bool = False
 
@@ -125,6 +137,8 @@ class Loss:
                 f" Retention deletes whole segments, so the next {next_go} in "
                 f"{duration_text(self.next_ms / 1000)} at the earliest."
             )
+        if self.excess_bytes:
+            text += f" It is then {size_text(self.excess_bytes)} above the limit, and loses more when producers go on."
         if self.unknown_partitions:
             text += f" The loss in {count_text(self.unknown_partitions, 'more partition')} is unknown."
         return text
@@ -175,8 +189,27 @@ def _count(
         loss.is_caused |= bound > offsets.start
         loss.certain += kept - offsets.start
         loss.possible += max(kept, bound) - offsets.start
-    if change.lowered_limits().age_ms < math.inf:
+    lowered = change.lowered_limits()
+    if lowered.age_ms < math.inf:
         _count_next(loss, after, list(own.values()))
+        if not loss.is_caused:
+            loss.is_caused = _has_records_between(client, {one: ranges[one] for one in own}, before, after)
+    for report in own.values():
+        loss.excess_bytes += _excess_bytes(report, kept_offset(report, after), lowered)
+        loss.is_caused |= _excess_bytes(report, kept_offset(report, before, SOON_MS), lowered) > 0
+
+
+def _has_records_between(client: Client, ranges: Mapping[TopicPartition, range], before: Limits, after: Limits) -> bool:
+    """Whether records are too old only by the new limit. Newer records in their segment merely delay their loss."""
+    # Without a former limit, this finds the first record, which a compaction may have left after the first offset.
+    expired_before = _older_until(client, ranges, min(before.age_ms, UNLIMITED))
+    return any(offset > expired_before[one] for one, offset in _older_until(client, ranges, after.age_ms).items())
+
+
+def _excess_bytes(report: SegmentReport, first_offset: int, limits: Limits) -> int:
+    """By how much the segments from `first_offset` on exceed the size limit."""
+    size_bytes = sum(segment.size_bytes for segment in report.segments if segment.end_offset > first_offset)
+    return int(max(0, size_bytes - limits.size_bytes))
 
 
 def _count_next(loss: Loss, limits: Limits, reports: Sequence[SegmentReport]) -> None:

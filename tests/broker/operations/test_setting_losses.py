@@ -70,7 +70,7 @@ def test_plan_counts_what_the_broker_deletes(node, topic, seed):
     node.apply_retention()
 
     assert plan.lost == deleted(node, partitions) - before
-    assert bool(plan.deleting) == bool(plan.lost)
+    assert plan.deleting or not plan.lost
 
 
 def test_plan_counts_remote_and_local_segments_once(tmp_path):
@@ -123,7 +123,7 @@ def test_plan_says_when_a_segment_with_a_new_record_goes(node, topic):
     node.apply_retention()
 
     assert "loses none of its 4 offsets now" in plan.counts[0] and "next 4 go in 20 h" in plan.counts[0]
-    assert not plan.deleting and node.read(topic) == "abcd"
+    assert plan.deleting == ["retention.ms"] and node.read(topic) == "abcd"
 
 
 def test_sentence_names_one_next_offset_in_the_singular():

@@ -19,6 +19,7 @@ COMPACTED = {"cleanup.policy": "compact"}
 DELETING = [
     ({}, "retention.ms", "7", "loses 3 of its 3 offsets now"),
     ({}, "retention.bytes", "0", "loses 3 of its 3 offsets now"),
+    ({}, "retention.bytes", "50", "above the limit, and loses more when producers go on"),
     ({}, "cleanup.policy", "compact", "unknown: 0 to 3 of its 3 offsets"),
     (COMPACTED | {"retention.ms": "1000"}, "cleanup.policy", "compact,delete", "loses 3 of its 3 offsets now"),
     (COMPACTED | {"min.compaction.lag.ms": str(9 * DAY_MS)}, "min.compaction.lag.ms", "0", "unknown: 0 to 3"),
@@ -130,6 +131,16 @@ def test_file_changes_a_setting_that_deletes_nothing(node, topic, apply, before,
     node.write(topic, records, timestamp=NOW_MS - 3 * DAY_MS)
 
     assert "Made 1 change" in apply(f"{{settings: {{{settings}}}}}")
+
+
+@pytest.mark.parametrize(("retention", "code"), [("1d", 3), ("4d", 0)])
+def test_file_counts_old_records_that_share_a_segment_with_new_ones(node, topic, apply, retention, code):
+    filled(node, topic)
+    node.write(topic, "new")
+
+    apply(f"{{settings: {{retention.ms: {retention}}}}}", code=code)
+
+    assert bool(own(node, topic)) == (code == 0)
 
 
 def test_file_changes_the_harmless_settings_beside_a_deleting_one(node, topic, apply):
