@@ -14,7 +14,7 @@ Counts are not in the fingerprint, because they grow on a busy topic.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Any
@@ -31,7 +31,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     with_code,
 )
 from millstream.broker.network.http import HttpError
-from millstream.broker.operations.plan import Plan
+from millstream.broker.operations.plan import Consent, Plan
 from millstream.broker.text.printing import plain_text
 
 Form = Mapping[str, str]
@@ -40,11 +40,15 @@ _EFFECT = "effect:"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Effect(Plan):
+class Effect:
     """A plan as a page shows it. The user must type `name`, if there is one.
 
     A confirmation counts while `title`, `losses` and `basis` stay the same."""
 
+    title: str
+    losses: Sequence[str] = ()
+    counts: Sequence[str] = ()
+    notes: Sequence[str] = ()
     button: str
     basis: object = None
     details: Html | None = None
@@ -58,7 +62,18 @@ class Effect(Plan):
 def effect_of(plan: Plan, button: str, **others: Any) -> Effect:
     """`others` are further fields of `Effect`, or replace those of `plan`."""
     said: dict[str, Any] = {"title": plan.title, "losses": plan.losses, "counts": plan.counts, "notes": plan.notes}
-    return Effect(button=button, **said | others)
+    return Effect(button=button, **{**said, "name": plan.name, **others})
+
+
+def obtain_consent(form: Form, plan: Plan, button: str, **others: Any) -> None:
+    """Raises Unconfirmed or HttpError unless `form` has the consent that `plan` needs. `others` are as for `effect_of`.
+
+    A page shows every loss first, because the next page has no place for it."""
+    assert plan.name or plan.consent is not Consent.ACCEPTANCE
+    if is_from_page(form) and (plan.losses or plan.name):
+        confirm(form, effect_of(plan, button, **others))
+    if plan.name:
+        require_name(form, plan.name, plan.losses)
 
 
 @dataclass(eq=False)
@@ -99,12 +114,15 @@ def confirm(form: Form, effect: Effect | None) -> None:
         raise Unconfirmed(effect, form)
 
 
-def require_name(form: Form, name: str) -> None:
+def require_name(form: Form, name: str, losses: Sequence[str] = ()) -> None:
     """Changes that cannot be undone need the field `confirm`, also from a program."""
     # Also accept the name in the form in which the page shows it, because a user cannot type line breaks or invisible
     # characters.
     if form.get("confirm", "").strip() not in (name, name.strip(), plain_text(name)):
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing has changed. To confirm it, type its name: {name}")
+        reason = f"nothing has changed. To confirm it, type its name: {name}"
+        if losses and not is_from_page(form):
+            reason = f"nothing has changed. {' '.join(losses)} To accept that, add confirm={name}"
+        raise HttpError(HTTPStatus.BAD_REQUEST, reason)
 
 
 def confirmation(

@@ -16,7 +16,6 @@ from typing import Any
 
 from millstream.broker.text.printing import plain_text, size_text, with_full_stop
 from millstream.broker.tools.terminal import literal_console
-from millstream.protocol import KafkaError
 
 Row = Mapping[str, Any]
 
@@ -63,7 +62,7 @@ def os_error_text(error: OSError) -> str:
     return f"{error.filename}: {message}" if error.filename else message
 
 
-def raise_all(failures: Sequence[KafkaError]) -> None:
+def raise_all(failures: Sequence[Exception]) -> None:
     """Raise the first of these errors, if there is one, after the others were printed."""
     for failure in failures[1:]:
         say(str(failure))
