@@ -3,7 +3,7 @@
 | file in the data directory | the broker |
 |---|---|
 | `keep-old-records` | turns off each retention limit that the restored records of a topic exceed |
-| `pause-mirrors` | pauses the incoming mirrors, which would repeat what their source has deleted since the backup |
+| `pause-mirrors` | pauses the incoming mirrors, which first check what their source has deleted since the backup |
 | `rewind-groups` | moves the positions of groups back that are beyond the end of its partitions |
 
 Each file stays until its work is done, so a crash only repeats the work. `restore` cannot do it, because it sees one
@@ -104,7 +104,7 @@ async def pause_mirrors(
             f"the mirror {pause.mirror} could delete restored records, and cannot be paused",
             path,
         )
-        logger.warning("the restore has paused a mirror. To continue it: millstream mirrors resume %s", pause.mirror)
+        logger.info("the mirror %s is paused until it has compared the restored records with its source", pause.mirror)
     await in_worker(disk.remove, path)
 
 

@@ -23,6 +23,9 @@ from millstream.broker.metadata.state_kinds import StateKind
 
 # How many events of a partition the metadata keep.
 EVENTS_MAX = 10
+# The reasons of a pause after a restore. A command ends the first kind. The mirror also ends the second by itself.
+RESTORED_AND_PAUSED = "this cluster began with a backup"
+RESTORED_AND_WAITING = "this cluster began with a backup. Copying continues if that deletes no restored record"
 
 
 class MirrorState(IntEnum):
@@ -177,7 +180,7 @@ class MirrorTopic(msgspec.Struct, frozen=True):
     # The topic's id in the source cluster. b"" if the source does not have topic ids.
     source_topic_id: bytes
     state: int
-    # Why mirroring failed.
+    # Why mirroring failed, or was paused by a restore.
     reason: str = ""
     partitions: Mapping[int, MirrorPartition] = NO_PARTITIONS
 
@@ -195,6 +198,10 @@ class MirrorTopic(msgspec.Struct, frozen=True):
     def is_writable(self) -> bool:
         """Whether all partitions accept the records of clients."""
         return self.state == MirrorState.STOPPED
+
+    @property
+    def waits_after_restore(self) -> bool:
+        return self.state == MirrorState.PAUSED and self.reason == RESTORED_AND_WAITING
 
     def is_read_only(self, index: int) -> bool:
         return self.state_of(index) is not MirrorState.STOPPED

@@ -194,7 +194,7 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "from its server.",
     ),
     Kind.MIRROR_FAILED: (
-        "A mirror has stopped copying some partitions, or cannot begin.",
+        "A mirror has stopped copying some partitions, cannot begin, or waits after a restore.",
         "[`millstream mirrors status`](mirrors.md#states) says why, and what to do.",
     ),
     Kind.MIRROR_BACKLOG: (

@@ -19,6 +19,7 @@ from millstream.broker.metadata import (
     MirrorTopic,
     MirrorTopicRecord,
 )
+from millstream.broker.metadata.mirrors import RESTORED_AND_PAUSED, RESTORED_AND_WAITING
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 # For each state of a topic: the states from which a user's command or a failure leads to it.
@@ -34,7 +35,6 @@ _TOPIC_CHANGES: Mapping[MirrorState, tuple[MirrorState, ...]] = {
     MirrorState.FAILED: (MirrorState.MIRRORING, MirrorState.LOG_TRUNCATION),
     MirrorState.LOG_TRUNCATION: (MirrorState.FAILED,),
 }
-RESTORED = "this cluster began with a backup"
 # A failed partition can only be resumed while its topic is in one of these states.
 _RESUMABLE = (MirrorState.MIRRORING, MirrorState.PAUSED, MirrorState.FAILED)
 
@@ -51,9 +51,10 @@ def set_topic_state(image: MetadataImage, change: SetTopicState) -> tuple[list[M
         if states == {state} == {MirrorState.FAILED} and change.reason != topic.reason:
             records += _with_state(topic, state, change.reason)  # The topic stays FAILED. Only the reason changes.
             continue
-        if topic.state == state == MirrorState.PAUSED and change.reason and not topic.reason:
-            records.append(MirrorTopicRecord(topic_id, topic.mirror, topic.source_topic_id, state, change.reason))
-            continue  # a restore marks a topic that was paused before
+        if topic.state == state == MirrorState.PAUSED and topic.reason not in (change.reason, RESTORED_AND_PAUSED):
+            # Both a user and a restore have paused the topic. So it has restored records, and waits for a command.
+            records.append(MirrorTopicRecord(topic_id, topic.mirror, topic.source_topic_id, state, RESTORED_AND_PAUSED))
+            continue
         if states == {state} or (state is MirrorState.STOPPING and all(each.is_promoted for each in states)):
             continue  # the topic has this state already, or its partitions are stopping or stopped
         # Refuse to pause during LOG_TRUNCATION: the new state would hide that a partition must still be truncated.
@@ -66,8 +67,10 @@ def set_topic_state(image: MetadataImage, change: SetTopicState) -> tuple[list[M
     return records, refusals
 
 
-def pauses_after_restore(image: MetadataImage) -> list[SetTopicState]:
-    """The changes that stop all copying, so that restored topics keep the records that their source has deleted."""
+def pauses_after_restore(image: MetadataImage, reason: str = RESTORED_AND_WAITING) -> list[SetTopicState]:
+    """The changes that stop all copying, so that restored topics keep the records that their source has deleted.
+
+    `reason` is that of the pauses, and decides whether the mirrors may end them."""
     topic_ids: dict[tuple[str, MirrorState], list[bytes]] = {}
     for copy in image.mirror_topics.values():
         states = {copy.state_of(index) for index in range(len(image.topics_by_id[copy.topic_id].partitions))}
@@ -76,7 +79,8 @@ def pauses_after_restore(image: MetadataImage) -> list[SetTopicState]:
         state = MirrorState.FAILED if MirrorState.LOG_TRUNCATION in states else MirrorState.PAUSED
         if not MirrorState(copy.state).is_promoted:
             topic_ids.setdefault((copy.mirror, state), []).append(copy.topic_id)
-    return [SetTopicState(mirror, ids, state, RESTORED) for (mirror, state), ids in topic_ids.items()]
+    reasons = {MirrorState.PAUSED: reason, MirrorState.FAILED: RESTORED_AND_PAUSED}
+    return [SetTopicState(mirror, ids, state, reasons[state]) for (mirror, state), ids in topic_ids.items()]
 
 
 def _with_state(topic: MirrorTopic, state: MirrorState, reason: str) -> list[MetadataRecord]:

@@ -50,6 +50,7 @@ from millstream.broker.metadata import (
     name_partitions,
     new_owner_records,
 )
+from millstream.broker.metadata.mirrors import RESTORED_AND_PAUSED, RESTORED_AND_WAITING
 from millstream.broker.metadata_log import (
     begin_new_cluster,
     is_voter,
@@ -341,15 +342,19 @@ def separate(node_id: int, data: str, metadata: str) -> None:
     The cluster gets a new id, so that the node never joins its former cluster. All partitions are assigned to this
     node. Those that it has no directory of are empty."""
     filesystem, cluster_id = OsFilesystem(), uuid_text(new_uuid())
-    begin_new_cluster(filesystem, metadata, [node_id], partial(with_replicas_on, [node_id], cluster_id))
+    alone = partial(with_replicas_on, [node_id], cluster_id, pause_reason=RESTORED_AND_WAITING)
+    begin_new_cluster(filesystem, metadata, [node_id], alone)
     properties = replace(read_meta_properties(filesystem, data), cluster_id=cluster_id, node_id=node_id)
     write_meta_properties(filesystem, data, properties)
 
 
-def with_replicas_on(nodes: list[int], cluster_id: str, image: MetadataImage) -> MetadataImage:
+def with_replicas_on(
+    nodes: list[int], cluster_id: str, image: MetadataImage, *, pause_reason: str = RESTORED_AND_PAUSED
+) -> MetadataImage:
     """The metadata of a new cluster with these nodes, which have a replica of every partition.
 
-    No partition has a leader until the nodes register."""
+    No partition has a leader until the nodes register. Incoming mirrors are paused with `pause_reason`. By default
+    they stay paused, so that no test reaches their source."""
     delta = MetadataDelta(replace(image, cluster_id=cluster_id, members={}))
     for broker in image.brokers.values():
         delta.replay(UnregisterBrokerRecord(broker.node_id, broker.broker_epoch))
@@ -368,20 +373,20 @@ def with_replicas_on(nodes: list[int], cluster_id: str, image: MetadataImage) ->
                 )
             )
     delta.replay_all(decide_speed(0, image, list(image.topics_by_name))[0])  # no partition moves any more
-    delta.replay_all(_end_mirrors(image))
+    delta.replay_all(_end_mirrors(image, pause_reason))
     if has_used_tiering(image):
         delta.replay_all(new_owner_records(image, cluster_id.encode()))
     # A node's start must still know what the former nodes' set-up files had.
     return replace(delta.complete(image.metadata_offset), applied_setups=image.applied_setups)
 
 
-def _end_mirrors(image: MetadataImage) -> list[MetadataRecord]:
+def _end_mirrors(image: MetadataImage, pause_reason: str) -> list[MetadataRecord]:
     """Returns records that remove outgoing mirrors and pause incoming ones.
 
     The original cluster may still run, so the restored one must not write to the same targets."""
     records: list[MetadataRecord] = [
         RemoveMirrorRecord(name) for name, each in image.mirrors.items() if each.is_outgoing
     ]
-    for pause in pauses_after_restore(image):
+    for pause in pauses_after_restore(image, pause_reason):
         records += decide_mirror_change(image, BrokerConfig.from_properties({}), pause, new_uuid)[0]
     return records

@@ -182,6 +182,9 @@ class Mirrors:
             for partition in list(table.of_topic(topic.name).values()):
                 self._partition_changed(partition)
                 yield
+            copy = image.mirror_topics.get(topic.topic_id)
+            if copy is not None and copy.waits_after_restore and copy.mirror in self.refreshers:
+                self.refreshers[copy.mirror].hurry()  # each restored node pauses the copies at its first start
         for topic_id, index in partitions:
             changed = table.find_by_id(topic_id, index)
             if changed is not None:

@@ -34,6 +34,7 @@ from millstream.broker.extensions.mirrors.incoming.refresh import (
     new_topics,
     wanted_topics,
 )
+from millstream.broker.extensions.mirrors.incoming.resuming import RESTORED_ADVICE
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
 from millstream.broker.extensions.mirrors.source import ask_once
 from millstream.broker.extensions.mirrors.sync.context import MirrorRun, copies_of
@@ -169,9 +170,8 @@ async def _keep_restored_records(mirrors: Mirrors, name: str, topics: Sequence[T
         more = f" So may {len(losses) - NAMED_MAX} more partitions." if len(losses) > NAMED_MAX else ""
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
-            f"nothing was resumed, to keep restored records. {' '.join(losses[:NAMED_MAX])}{more} To keep them for "
-            f"good: `millstream mirrors failover {name}`. To give them up: `millstream mirrors resume {name} "
-            "--accept-loss`",
+            f"nothing was resumed, to keep restored records. {' '.join(losses[:NAMED_MAX])}{more} "
+            + RESTORED_ADVICE.format(name),
         )
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Mapping
+from contextlib import suppress
 from zlib import crc32
 
 from millstream.broker.client.errors import ClientError
@@ -21,7 +22,7 @@ from millstream.broker.extensions.mirrors.first_contact import adopt_cluster
 from millstream.broker.extensions.mirrors.incoming.link import Link, require_same_cluster
 from millstream.broker.extensions.mirrors.incoming.origins import FROM_HERE, find_own
 from millstream.broker.extensions.mirrors.incoming.partition_states import CREATED_AGAIN, DELETED, Report
-from millstream.broker.extensions.mirrors.incoming.resuming import resume_failed
+from millstream.broker.extensions.mirrors.incoming.resuming import RESTORED_TOPIC, resume_failed, resume_restored
 from millstream.broker.extensions.mirrors.source import ABSENT, SourceMetadata, connection_problem
 from millstream.broker.extensions.mirrors.sync.acls import sync_acls
 from millstream.broker.extensions.mirrors.sync.context import MirrorRun, copies_of, is_another
@@ -77,6 +78,7 @@ class Refresher:
         # Topics that the source lacked in the last refresh. A topic only counts as deleted if it is missing twice in a
         # row.
         self._absent: frozenset[str] = frozenset()
+        self._is_due = asyncio.Event()
         link.source.forget()
         self._task = start_task(self._repeat(), TaskKind.VITAL, name="mirror-refresh")
 
@@ -84,15 +86,20 @@ class Refresher:
         self._task.cancel()
         await asyncio.gather(self._task, return_exceptions=True)
 
+    def hurry(self) -> None:
+        """Begin the next refresh without a pause."""
+        self._is_due.set()
+
     async def _repeat(self) -> None:
         failures = 0
         loop, settings = asyncio.get_running_loop(), self._link.settings
         while True:
             pause_s = settings.mirror_metadata_refresh_interval_ms / 1000
+            self._is_due.clear()
             try:
-                await self.refresh()
+                is_complete = await self.refresh()
                 note_success(loop, "refresh of mirrors", self._link.name)
-                failures = 0
+                failures = 0 if is_complete else failures + 1
             except BaseException as error:  # the loop retries after any error, and the status shows it
                 raise_if_stopping(error)
                 if not isinstance(error, ClientError | KafkaError | ProtocolError | OSError):
@@ -100,16 +107,19 @@ class Refresher:
                     logger.exception("refreshing the mirror %s failed", self._link.name)
                 self.problem = connection_problem(error, settings)
                 failures += 1
+            if failures:
                 pause_s = growing_pause_s(failures, settings.fetch_backoff_ms / 1000, pause_s)
-            await asyncio.sleep(pause_s)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(pause_s):
+                    await self._is_due.wait()
 
-    async def refresh(self) -> None:
-        """Run one refresh. Raises ClientError or KafkaError."""
+    async def refresh(self) -> bool:
+        """Run one refresh. Returns False if it should be repeated soon. Raises ClientError or KafkaError."""
         link, image = self._link, self._services.metadata.image
         metadata = await link.source.metadata()
         if metadata.cluster_id and not link.mirror.source_cluster_id:
             await adopt_cluster(self._services, link.mirror, link.settings, metadata.cluster_id, self._report)
-            return
+            return True
         try:
             require_same_cluster(link.mirror, metadata)
         except ClientError as error:
@@ -121,6 +131,11 @@ class Refresher:
         await self._find_deleted(metadata)
         run = MirrorRun(link.mirror, link.settings, self._services, link.source, wanted, skipped)
         try:
+            is_complete = await resume_restored(run, self._report)
+        except FAILURES as error:
+            run.skip(RESTORED_TOPIC, ALL, f"the comparison with the source has failed: {error}")
+            is_complete = False
+        try:
             await resume_failed(run, self._report)
         except FAILURES as error:
             run.skip("failed copies", ALL, str(error))
@@ -131,6 +146,7 @@ class Refresher:
             run.skip(LATE, ALL, f"nobody knows if there are any: {error}")
         self.skipped, self.problem = run.skipped, ""
         self.refreshed_ms = self._services.clock.now_ms()
+        return is_complete
 
     def _following(self, image: MetadataImage) -> dict[str, MirrorTopic]:
         """The copies that still follow the source, by name."""

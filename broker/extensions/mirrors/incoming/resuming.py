@@ -1,4 +1,4 @@
-"""Resumes failed copies when their source has the same history again.
+"""Resumes copies without a command: restored ones that lose no record, and failed ones whose source has recovered.
 
 A copy fails when it differs from its source, or when the source does not have the topic. The cause can be temporary:
 the source ran without its disk, or its address led to another cluster. So each refresh compares the last batch of a
@@ -21,12 +21,13 @@ from functools import partial
 from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import end_alike
 from millstream.broker.client.offsets import end_offsets
-from millstream.broker.controller.mirrors import ResumeFailed
+from millstream.broker.controller.mirrors import ResumeFailed, SetTopicState
 from millstream.broker.extensions.mirrors.incoming.compacted_history import Side, have_same_history
 from millstream.broker.extensions.mirrors.incoming.partition_states import DELETED, Report
 from millstream.broker.extensions.mirrors.sync.context import MirrorRun, copies_of, is_another
 from millstream.broker.extensions.mirrors.sync.remarks import name_first
 from millstream.broker.extensions.mirrors.sync.steps import on_both
+from millstream.broker.extensions.mirrors.verify.deletions import find_losses, loss_text
 from millstream.broker.metadata import NO_LEADER, MirrorState
 from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import TopicPartition
@@ -42,6 +43,47 @@ UNPROVEN = (
     "the topic here. To go on with this copy: `millstream mirrors recover {}`. Keys that were deleted at the source "
     "may then live on here"
 )
+RESTORED_TOPIC = "restored topic"
+RESTORED_ADVICE = (
+    "To keep them for good: `millstream mirrors failover {0}`. To give them up: `millstream mirrors resume {0} "
+    "--accept-loss`"
+)
+
+
+async def resume_restored(run: MirrorRun, report: Report) -> bool:
+    """Resume the copies that wait after a restore, unless they would lose records that the source has deleted since.
+
+    Returns False if some could not be compared yet. Raises ClientError or KafkaError."""
+    name = run.mirror.name
+    waiting = {
+        topic: [(topic, index) for index in range(len(run.image.topics_by_name[topic].partitions))]
+        for topic, copy in copies_of(run.image, name).items()
+        if copy.waits_after_restore
+    }
+    if not waiting:
+        return True
+    # The comparison has a time limit, so begin with other topics each time.
+    compared = [topic for topic in random.sample(list(waiting), len(waiting)) if topic in run.source_topics]
+    losses = await on_both(
+        run, partial(find_losses, run.settings, [one for topic in compared for one in waiting[topic]])
+    )
+    copies, topic_ids, is_complete = copies_of(run.image, name), [], True
+    for topic, partitions in sorted(waiting.items()):
+        if losing := [one for one in partitions if losses.get(one)]:
+            why = f"if it continues, {loss_text(losing[0], losses[losing[0]])}"
+            run.skip(RESTORED_TOPIC, topic, f"{why}. {RESTORED_ADVICE.format(name)}")
+        elif topic not in run.source_topics:
+            why = "the source does not show it, or the mirror does not select it any more, so its records stay"
+            run.skip(RESTORED_TOPIC, topic, f"{why}. {RESTORED_ADVICE.format(name)}")
+        elif not all(one in losses for one in partitions):
+            run.skip(RESTORED_TOPIC, topic, "it could not be compared with the source yet")
+            is_complete = False
+        elif topic in copies and copies[topic].waits_after_restore:  # a command may have come first
+            topic_ids.append(copies[topic].topic_id)
+    if topic_ids:
+        await report(SetTopicState(name, topic_ids, MirrorState.MIRRORING))
+        logger.info("mirror %s continues with %d restored topics, which lose no record by that", name, len(topic_ids))
+    return is_complete
 
 
 async def resume_failed(run: MirrorRun, report: Report) -> None:

@@ -1,4 +1,4 @@
-"""Predicts which records `create --existing` and `recover` delete here, by reading both clusters as a consumer.
+"""Predicts which records `create --existing`, `recover` and a restored mirror delete here, by reading both clusters.
 
 The leaders decide later, with the same leader epochs (`mirrored_partition.py`).
 """
@@ -27,12 +27,31 @@ def planned_deletions(
     settings: MirrorSettings, partitions: Sequence[TopicPartition], source: Client, own: Client
 ) -> list[str]:
     """A sentence for each partition that loses records. Raises ClientError or KafkaError."""
+    losses = find_losses(settings, partitions, source, own)
+    sentences = [f"{loss_text(one, lost)}." for one, lost in losses.items() if lost]
+    if unchecked := set(partitions).difference(losses):
+        names = name_partitions(["{}-{}".format(*one) for one in sorted(unchecked)])
+        sentences.append(f"{NOT_CHECKED}: {names} may lose records that the source lacks.")
+    return sentences
+
+
+def loss_text(partition: TopicPartition, lost: Sequence[range]) -> str:
+    offsets = " and ".join(f"{part[0]} to {part[-1]}" for part in lost)
+    return f"{partition[0]}-{partition[1]} loses the offsets {offsets}, whose records the source lacks"
+
+
+def find_losses(
+    settings: MirrorSettings, partitions: Sequence[TopicPartition], source: Client, own: Client
+) -> dict[TopicPartition, list[range]]:
+    """The offsets that each partition loses. Partitions that could not be compared are left out.
+
+    Raises ClientError or KafkaError."""
     until_s = time.monotonic() + COMPARING_S_MAX
     at_source = {one: settings.at_source(one) for one in own.with_leader(partitions)}
     starts, ends = first_offsets(own, at_source), end_offsets(own, at_source)
     led = source.with_leader(at_source.values())
     source_starts, source_ends = first_offsets(source, led), end_offsets(source, led)
-    sentences, unchecked = [], set(partitions)
+    losses = {}
     for one, there in at_source.items():
         if there not in source_starts or time.monotonic() > until_s:
             continue
@@ -44,14 +63,9 @@ def planned_deletions(
                 shared = range(shared.start, min(shared.stop, _batch_at(Log(own, one), shared.stop).base_offset))
         except KafkaError:
             continue
-        unchecked.remove(one)
         lost = [range(here.start, shared.start), range(shared.stop, here.stop)] if shared else [here]
-        if offsets := " and ".join(f"{each[0]} to {each[-1]}" for each in lost if each):
-            sentences.append(f"{Log(own, one)} loses the offsets {offsets}, whose records the source lacks.")
-    if unchecked:
-        names = name_partitions(["{}-{}".format(*one) for one in sorted(unchecked)])
-        sentences.append(f"{NOT_CHECKED}: {names} may lose records that the source lacks.")
-    return sentences
+        losses[one] = [part for part in lost if part]
+    return losses
 
 
 def _shared(ours: Log, theirs: Log, offsets: range) -> range:

@@ -155,7 +155,7 @@ def restore(
         outcome = "deletes them" if apply_retention else "keeps them, with retention.ms=-1 until you set it again"
         say(f"Records of {name_some(checked.expiring)} have expired. The node {outcome}.")
     for mirror in checked.paused_mirrors:
-        say(f"The node pauses a mirror, which could delete restored records. Later: millstream mirrors resume {mirror}")
+        say(f"The mirror {mirror} continues if that deletes no restored record. Otherwise it waits, and health fails.")
     if not check:
         say(STOP_CLIENTS)
         say(f"It was restored to {data}. Start the node with node.id={checked.manifest.node_id}.")

@@ -37,3 +37,4 @@ def test_restored_cluster_sends_nothing_and_follows_no_source(state: MirrorState
     restored = with_replicas_on([1], "new", delta.complete(1))
     assert list(restored.mirrors) == ["main"]
     assert restored.mirror_topics[ID].state_of(0) is restored_state
+    assert not restored.mirror_topics[ID].waits_after_restore

@@ -3,6 +3,7 @@
 import pytest
 from support.mirrors import NAME
 from support.mirrors.on_threads import TopicMirror, back_up, restore
+from support.processes.health import warnings_of
 from support.thread_node import NOW_MS, ThreadNode
 from support.waiting import wait_until
 
@@ -148,11 +149,28 @@ def test_late_record_that_retention_deletes_is_appended_only_on_request(
     assert mirror.send(ChangeTopics(NAME, "copy-late", accept_loss=True)).appended == 1 - appended
 
 
-@pytest.mark.parametrize(
-    ("deleted", "as_new_cluster", "was_paused"),
-    [(0, False, False), (2, True, False), (2, False, False), (2, False, True)],
-)
-def test_resuming_deletes_restored_records_only_on_request(there, tmp_path, topic, deleted, as_new_cluster, was_paused):
+def is_healthy(node):
+    return all(finding.is_advisory for finding in warnings_of(node.bootstrap))
+
+
+@pytest.mark.parametrize("as_new_cluster", [False, True])
+def test_restored_mirror_continues_when_that_deletes_no_restored_record(there, tmp_path, topic, as_new_cluster):
+    with ThreadNode(tmp_path) as node, TopicMirror(there, node, topic) as mirror:
+        there.create(topic, "abc")
+        there.delete_before(topic, 1)
+        mirror.follow()
+        wait_until(lambda: node.start_offset(topic) == 1)
+        node.stop()
+        back_up(node)
+        there.write(topic, "d")
+
+        restore(node, as_new_cluster=as_new_cluster)
+
+        wait_until(lambda: node.read(topic) == "bcd" and is_healthy(node))
+
+
+@pytest.mark.parametrize(("as_new_cluster", "was_paused"), [(True, False), (False, False), (False, True)])
+def test_restored_mirror_deletes_restored_records_only_on_request(there, tmp_path, topic, as_new_cluster, was_paused):
     with ThreadNode(tmp_path) as node, TopicMirror(there, node, topic) as mirror:
         there.create(topic, "abc")
         mirror.follow()
@@ -161,20 +179,24 @@ def test_resuming_deletes_restored_records_only_on_request(there, tmp_path, topi
         back_up(node)
         node.stop()
         there.write(topic, "d")
-        there.delete_before(topic, deleted)
+        there.delete_before(topic, 2)
         restore(node, as_new_cluster=as_new_cluster)
 
-        if deleted:
-            with pytest.raises(ClientError, match=r"loses the offsets 0 to 1.*--accept-loss"):
-                mirror.change("resume")
-            assert node.read(topic) == "abc"
-        mirror.send(ChangeTopics(NAME, "resume", accept_loss=bool(deleted)))
+        if not was_paused:
+            wait_until(lambda: "loses the offsets 0 to 1" in mirror.remarks())
+            assert not is_healthy(node)
+            mirror.pause(topic)
+        wait_until(lambda: is_healthy(node))
+        with pytest.raises(ClientError, match=r"loses the offsets 0 to 1.*--accept-loss"):
+            mirror.change("resume")
+        assert node.read(topic) == "abc"
+        mirror.send(ChangeTopics(NAME, "resume", accept_loss=True))
 
-        wait_until(lambda: node.read(topic) == "abcd"[deleted:])
+        wait_until(lambda: node.read(topic) == "cd")
         node.stop()
         there.write(topic, "e")
         node.start()
-        wait_until(lambda: node.read(topic) == "abcde"[deleted:])
+        wait_until(lambda: node.read(topic) == "cde")
 
 
 def test_copy_deletes_like_its_source_and_reports_records_that_it_never_got(there, here, mirror, topic):
