@@ -46,7 +46,7 @@ def test_entry_that_level_30_wrote_is_read_without_a_machine() -> None:
 def test_new_kind_of_record_or_field_comes_with_a_new_format_and_level():
     """The previous release stops at a field that it does not know, so nodes may write one only from a new level on."""
     fields = sorted((kind.__name__, kind.__struct_fields__) for kind in typing.get_args(MetadataRecord))
-    assert (zlib.crc32(repr(fields).encode()), FORMAT_VERSION, NEWEST_LEVEL) == (3323410594, 9, 36)
+    assert (zlib.crc32(repr(fields).encode()), FORMAT_VERSION, NEWEST_LEVEL) == (3323410594, 9, 37)
 
 
 def test_only_entries_with_new_records_have_a_format_that_the_previous_release_refuses():
