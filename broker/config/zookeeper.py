@@ -61,22 +61,17 @@ def _sign_of_other_brokers(config: BrokerConfig, texts: Mapping[str, str], host:
     for key in _REPLICA_COUNTS:
         if key in texts and (replicas := getattr(config, key.replace(".", "_"))) > 1:
             return f"{key}={replicas}"
+    if config.node_id not in _FIRST_IDS:
+        return f"its id {config.node_id}"
     # Kafka's default is three replicas of the offsets, so the settings of a single broker usually lower it.
     is_set_up_alone = _OFFSETS_REPLICAS in texts
-    if config.node_id not in _FIRST_IDS and (_is_later(config.node_id) or not is_set_up_alone):
-        return f"its id {config.node_id}"
     numbered = _NUMBERED_HOST.fullmatch(host)
-    if numbered and (number := int(numbered["number"])) != 1 and (_is_later(number) or not is_set_up_alone):
+    if numbered and (number := int(numbered["number"])) != 1 and (number > 1 or not is_set_up_alone):
         return f"its host name {host}"
     has_id = "node.id" in texts or ("broker.id" in texts and int(texts["broker.id"]) >= 0)
     if "," in texts[ZOOKEEPER_CONNECT] and not has_id and not is_set_up_alone:
         return "an ensemble of ZooKeepers that is to choose its id"
     return ""
-
-
-def _is_later(number: int) -> bool:
-    """Whether a series has begun before this number, such as 1, 2 or 101, 102."""
-    return number % 10 > 1
 
 
 def _cluster_settings(config: BrokerConfig, host: str) -> dict[str, str]:
