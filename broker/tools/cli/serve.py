@@ -183,9 +183,9 @@ def _print_ready(config: BrokerConfig, started: Started, *, as_json: bool) -> No
 def _is_in_network_of_container() -> bool:
     if IMAGE_VARIABLE not in os.environ:
         return False
-    from millstream.broker.tools.cli.image.defaults import has_host_network
+    from millstream.broker.tools.cli.image.defaults import has_own_network
 
-    return not has_host_network()
+    return has_own_network()
 
 
 def console_text(config: BrokerConfig, address: str, *, in_container: bool) -> str:

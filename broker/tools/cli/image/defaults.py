@@ -17,8 +17,8 @@ Without `listeners`, the node listens on the advertised ports. But if a file adv
 A container opens its ports on all interfaces, because its runtime decides which of them are published. It advertises
 127.0.0.1, because `localhost` can also be ::1, where a port that is published on 127.0.0.1 does not answer.
 
-With the host's network, nothing would protect the ports, so the console and the listeners that advertise a loopback
-address stay on loopback.
+With the host's network, nothing would protect the ports. So unless the container is proven to have a network of its
+own, the console and the listeners that advertise a loopback address stay on loopback.
 """
 
 from __future__ import annotations
@@ -57,10 +57,16 @@ _OTHER_CONFIG_DIRECTORIES = (
 _INIT_SCRIPTS = "docker-entrypoint-initdb.d"  # of Bitnami's image
 _DIRECTORY_VARIABLES = ("KAFKA_LOG_DIRS", "KAFKA_LOG_DIR", "KAFKA_CFG_LOG_DIRS", "KAFKA_CFG_LOG_DIR")
 _OPEN_CONSOLE = {"admin.host": "0.0.0.0", "admin.console.remote.enable": "true"}
+_NETWORK_SETTINGS = "proc/sys/net/core"
 # Linux has this setting only in a machine's own network namespace.
-_ONLY_IN_A_MACHINE = "proc/sys/net/core/netdev_max_backlog"
-# The bridges of container runtimes, among the interfaces of this process's network namespace.
-_BRIDGES = [f"proc/sys/net/ipv4/conf/{name}" for name in ("docker0", "podman0", "cni-podman0", "nerdctl0")]
+_ONLY_IN_A_MACHINE = "netdev_max_backlog"
+# Words of the kernel's command line in a virtual machine for one container: of Apple's runtime, and of Kata's agent.
+_MACHINE_OF_CONTAINER = re.compile(r"init=/sbin/vminitd|systemd\.unit=kata-containers\.target|agent\.\S+")
+_ON_LOOPBACK = (
+    "this container may share the network of its host, so it stays on loopback where it advertises a loopback address. "
+    "To accept other machines, set KAFKA_LISTENERS={}, and KAFKA_ADVERTISED_LISTENERS to an address that they can "
+    "reach. To open the console, set KAFKA_ADMIN_HOST=0.0.0.0 and KAFKA_ADMIN_CONSOLE_REMOTE_ENABLE=true"
+)
 _RETENTION_UNITS_MS = {"log.retention.ms": 1, "log.retention.minutes": 60_000, "log.retention.hours": 3_600_000}
 # volumes.py checks the directory. Without the others, the node flushes each write and keeps at least as much.
 _NO_PROTECTION = re.compile(r"log\.dirs?|process\.roles|log\.flush\..*|log\.retention\.(bytes|check\..*)")
@@ -111,14 +117,14 @@ def plan_start(
     variables = _users_variables(environ, warnings)
     given = read_image_settings(config_file or _mounted_file(root), variables, settings)
     derived = settings_of_image(environ, given.values)
-    is_on_host = has_host_network(root)
+    is_isolated = has_own_network(root)
     # `listeners` has the source of the variable for advertised.listeners if it is derived from that.
     is_listening_chosen = "listeners" in given.values and "ADVERTISED" not in given.variable_of("listeners")
     defaults = {"admin.port": str(DEFAULT_PORT), **_default_listeners(given, warnings)}
     volumes = Volumes(root, config_file)
     given = given.with_defaults(defaults | derived.settings)
-    if is_on_host and not is_listening_chosen:
-        given = _without_needless_interfaces(given)
+    if not is_isolated and not is_listening_chosen:
+        given = _without_needless_interfaces(given, warnings)
     if variables.keys().isdisjoint(_DIRECTORY_VARIABLES) and not given.is_argument("log.dirs"):
         configured = given.values.get("log.dirs") or given.values.get("log.dir", "")
         node_id = given.values.get("node.id") or given.values.get("broker.id") or "1"
@@ -127,18 +133,22 @@ def plan_start(
     if "advertised.listeners" in defaults:
         given = given.without("advertised.host.name", "advertised.port")  # the default contains them
     config = given.to_config(port)
-    if not is_on_host and _is_open_to_everybody(config) and given.values.keys().isdisjoint(_OPEN_CONSOLE):
+    if is_isolated and _is_open_to_everybody(config) and given.values.keys().isdisjoint(_OPEN_CONSOLE):
         config = given.with_defaults(_OPEN_CONSOLE).to_config(port)
     warnings += volumes.check_unused(config.data_directory) + _check_unread_files(root, given, config_file)
     _refuse_init_scripts(root / _INIT_SCRIPTS, config)
     return ImageStart(config.with_warnings(warnings), cluster_id_of(environ), derived.scram_users, root)
 
 
-def has_host_network(root: Path = Path("/")) -> bool:
-    """Whether the container is proven to share the network of the machine that runs the containers.
-
-    A virtual machine for one container, as in Kata, has no namespace either. But it has no runtime's bridge."""
-    return os.path.exists(root / _ONLY_IN_A_MACHINE) and any(os.path.exists(root / each) for each in _BRIDGES)
+def has_own_network(root: Path = Path("/")) -> bool:
+    """Whether the container is proven to have a network namespace, or a virtual machine, for itself."""
+    try:
+        if _ONLY_IN_A_MACHINE not in os.listdir(root / _NETWORK_SETTINGS):
+            return True
+        kernel_words = (root / "proc/cmdline").read_text(encoding="latin-1").split()
+    except OSError:
+        return False
+    return any(map(_MACHINE_OF_CONTAINER.fullmatch, kernel_words))
 
 
 def _users_variables(environ: Mapping[str, str], warnings: list[str]) -> dict[str, str]:
@@ -194,7 +204,7 @@ def _refuse_init_scripts(directory: Path, config: BrokerConfig) -> None:
         )
 
 
-def _without_needless_interfaces(given: GivenSettings) -> GivenSettings:
+def _without_needless_interfaces(given: GivenSettings, warnings: list[str]) -> GivenSettings:
     """Bind each listener that advertises a loopback address to that address, instead of all interfaces."""
     listeners = given.values["listeners"]
     for entry in given.values.get("advertised.listeners", "").split(","):
@@ -202,6 +212,8 @@ def _without_needless_interfaces(given: GivenSettings) -> GivenSettings:
         if is_loopback(parse_host(place.partition("://")[2])):
             everywhere = rf"(?<![\w-]){re.escape(name_of(entry))}://0\.0\.0\.0"
             listeners = re.sub(everywhere, place, listeners, flags=re.IGNORECASE)
+    if listeners != given.values["listeners"]:
+        warnings.append(_ON_LOOPBACK.format(given.values["listeners"]))
     return given.without("listeners").with_defaults({"listeners": listeners})
 
 

@@ -3,14 +3,15 @@
 The first of these is used:
 
 1. `log.dirs` from a variable or the command line
-2. the one directory with this node's data: `log.dirs` of the configuration file, one of USUAL_VOLUMES, or /data
-3. `log.dirs` of the configuration file. If it is empty and on no volume, a volume of 4 outranks it, unless that volume
-   is for settings. Several nodes may share that volume (claims.py)
+2. the one directory with this node's data: `log.dirs` of the configuration file, or one on a volume of 4 or 5
+3. `log.dirs` of the configuration file. If it is empty and on no volume, a volume of 4 or 5 outranks it, unless that
+   volume is for settings. Several nodes may share that volume (claims.py)
 4. the first writable volume on one of USUAL_VOLUMES or on /data
-5. /data
+5. the first empty volume below one of those paths
+6. /data
 
-The node refuses to start if the data would be on no volume, although the user has mounted one for it. This module
-never moves or changes data.
+The node refuses to start if the data would be on no volume, although a volume is empty or has a node's data. This
+module never moves or changes data.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ import re
 from collections.abc import Collection
 from itertools import islice
 from pathlib import Path
+from typing import NamedTuple
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import BrokerConfig, ConfigError
@@ -49,8 +51,17 @@ _OWN_NAMES = ("meta.properties", "metadata", "journal", BACKUP_LOCK_FILE)
 DIRECTORIES_SEARCHED_MAX = 100
 
 _ANONYMOUS_VOLUME = re.compile(r"/[0-9a-f]{64}/_data$|/volumes/[0-9a-f]{64}$")  # of Docker, and of containerd
-_NEVER_DATA = re.compile(r"(proc|sys|dev|run|etc|var/log)(/|$)|tmp$|.*\b(config|secrets|certs)$")
+_NEVER_DATA = re.compile(
+    r"(proc|sys|dev|run|etc|var/log|var/lib/millstream-image|docker-entrypoint-initdb\.d)(/|$)"
+    r"|tmp$|.*\b(config|secrets|certs)$"
+)
 _NAME_OF_DATA = re.compile(r"data|(kafka|kraft).*logs")
+
+
+class _Mount(NamedTuple):
+    is_in_memory: bool = False
+    is_anonymous: bool = False
+    is_read_only: bool = False
 
 
 class Volumes:
@@ -62,7 +73,8 @@ class Volumes:
         self._default = root / "data"
         self._mount_points = _mount_points(root)
         self._mounted = [each for each in self._mount_points if os.path.isdir(each)]
-        self._usual = self._mounted_among(USUAL_VOLUMES)
+        self._below = self._volumes_below_usual_paths()
+        self._usual = self._mounted_among(USUAL_VOLUMES) + self._below
 
     def choose_directory(self, configured: str, node_id: str, warnings: list[str]) -> str:
         """The data directory, if neither a variable nor the command line sets it. `configured` is that of the file.
@@ -125,9 +137,18 @@ class Volumes:
     def _mounted_among(self, names: Collection[str]) -> list[Path]:
         return [self._root / name for name in names if self._root / name in self._mounted]
 
+    def _volumes_below_usual_paths(self) -> list[Path]:
+        """Those that this module has chosen before. Further ones count only if no volume is on a usual path itself."""
+        names = (*USUAL_VOLUMES, "data")
+        paths = {self._root / name for name in names}
+        below = [volume for volume in self._mounted if volume not in paths and not paths.isdisjoint(volume.parents)]
+        if self._mounted_among(names):
+            return [volume for volume in below if _is_data_directory(volume / _SUBDIRECTORY)]
+        return [volume for volume in below if self._may_be_for_data(volume) and self._is_free_or_has_data(volume)]
+
     def _usual_directory(self) -> Path:
         """The directory on the first volume that has data, or else on the first that is writable."""
-        volumes = self._mounted_among((*_DATA_VOLUMES, "data", *USUAL_VOLUMES))
+        volumes = self._mounted_among((*_DATA_VOLUMES, "data", *USUAL_VOLUMES)) + self._below
         directories = {each: each if each == self._default else _directory_in(each) for each in volumes}
         with_data = [each for each in volumes if _may_have_data(directories[each])]
         usable = with_data or [each for each in volumes if os.access(each, os.W_OK)]
@@ -143,7 +164,7 @@ class Volumes:
         """Whether only `usual` outlasts the container, and choosing it abandons no file in `configured`."""
         volume = self._volume_of(configured)
         # A container with a read-only filesystem usually has /tmp in memory.
-        is_temporary = volume is None or (volume == self._root / "tmp" and self._mount_points[volume] == "tmpfs")
+        is_temporary = volume is None or (volume == self._root / "tmp" and self._mount_points[volume].is_in_memory)
         if not is_temporary or _may_have_data(configured) or (configured.is_dir() and os.listdir(configured)):
             return False
         return self._volume_of(usual) is not None and not _why_unusable(str(usual))
@@ -169,39 +190,55 @@ class Volumes:
         )
 
     def _is_for_data(self, volume: Path) -> bool:
-        """Whether the volume has a node's data, or is an empty, lasting one at a documented path for data."""
-        from millstream.broker.extensions.backup.manifest import FILE_NAME as BACKUP_FILE  # slow to import
-
-        if os.path.exists(volume / BACKUP_FILE):
-            return False
+        """Whether the volume has a node's data, or is empty and would keep the data."""
         if volume not in (*self._usual, self._default):
-            return _is_data_directory(_directory_in(volume))
-        names = [name for _, _, files in islice(os.walk(volume), DIRECTORIES_SEARCHED_MAX) for name in files]
-        if "meta.properties" in names:
-            return True
-        is_empty = all(name.startswith(".") for name in names)
-        return is_empty and self._mount_points.get(volume) != "tmpfs"
+            return self._is_free_or_has_data(volume)
+        if _is_backup(volume):
+            return False
+        names = _file_names(volume)
+        return "meta.properties" in names or (not names and not self._mount_points.get(volume, _Mount()).is_in_memory)
+
+    def _is_free_or_has_data(self, volume: Path) -> bool:
+        """For a volume whose path does not say that it is for data."""
+        if _is_data_directory(_directory_in(volume)):
+            return not _is_backup(volume)
+        mount = self._mount_points[volume]
+        return not (mount.is_in_memory or mount.is_anonymous or mount.is_read_only or _file_names(volume))
 
     def _may_be_for_data(self, volume: Path) -> bool:
         if _NEVER_DATA.match(str(volume.relative_to(self._root))) or not os.access(volume, os.R_OK):
             return False
         has_data = os.path.exists(volume / "meta.properties") or _may_have_data(volume / _SUBDIRECTORY)
-        return has_data or bool(_NAME_OF_DATA.search(volume.name)) or not os.listdir(volume)
+        return has_data or bool(_NAME_OF_DATA.search(volume.name)) or self._is_free_or_has_data(volume)
 
 
-def _mount_points(root: Path) -> dict[Path, str]:
-    """The mount points and their filesystem types, without the anonymous volume that a new container gets on /data."""
+def _mount_points(root: Path) -> dict[Path, _Mount]:
+    """The mount points, without the anonymous volume that a new container gets on /data."""
     try:
         lines = os.fsdecode((root / "proc/self/mountinfo").read_bytes()).split("\n")
     except FileNotFoundError:
-        return {root / name: "" for name in USUAL_VOLUMES if os.path.ismount(root / name)}
+        return {root / name: _Mount() for name in USUAL_VOLUMES if os.path.ismount(root / name)}
     found = {}
     for line in filter(None, lines):
-        source, target = line.split(" ")[3:5]
-        if target != "/" and not (target == "/data" and _ANONYMOUS_VOLUME.search(source)):
+        source, target, options = line.split(" ")[3:6]
+        is_anonymous = _ANONYMOUS_VOLUME.search(source) is not None
+        if target != "/" and not (target == "/data" and is_anonymous):
             path = root / re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), target[1:])
-            found[path] = line.partition(" - ")[2].partition(" ")[0]
+            filesystem = line.partition(" - ")[2].partition(" ")[0]
+            found[path] = _Mount(filesystem == "tmpfs", is_anonymous, "ro" in options.split(","))
     return dict(sorted(found.items()))
+
+
+def _file_names(volume: Path) -> list[str]:
+    """The names of the first files at any depth. Hidden ones, such as .gitkeep, do not count."""
+    directories = islice(os.walk(volume), DIRECTORIES_SEARCHED_MAX)
+    return [name for _, _, files in directories for name in files if not name.startswith(".")]
+
+
+def _is_backup(volume: Path) -> bool:
+    from millstream.broker.extensions.backup.manifest import FILE_NAME  # slow to import
+
+    return os.path.exists(volume / FILE_NAME)
 
 
 def _why_unusable(configured: str) -> str:

@@ -35,6 +35,7 @@ BITNAMI = {
 
 
 def config_of(environ, tmp_path):
+    (tmp_path / "proc/sys/net/core").mkdir(parents=True, exist_ok=True)  # as in a network namespace
     return plan_start(environ=environ, root=tmp_path).prepare()
 
 

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 from contextlib import contextmanager, nullcontext
 
 import pytest
@@ -24,6 +25,7 @@ class Container:
     def __init__(self, root):
         self.root = root
         self.write("proc/self/mountinfo", "1 0 0:1 / / rw - overlay overlay rw\n")
+        self.write("proc/sys/net/core/somaxconn", "")  # as in a network namespace
         self.write(PORT_FILE[1:], "")
         self.mount("data", volume="a" * 64)
 
@@ -32,10 +34,11 @@ class Container:
         with (self.root / name).open("a") as file:
             file.write(text)
 
-    def mount(self, directory, volume="named"):
+    def mount(self, directory, volume="named", options="rw", filesystem="ext4"):
         (self.root / directory).mkdir(parents=True, exist_ok=True)
         target = directory.replace(" ", r"\040")
-        self.write("proc/self/mountinfo", f"2 1 8:1 /volumes/{volume}/_data /{target} rw - ext4 /dev/sda1 rw\n")
+        source = f"/volumes/{volume}/_data"
+        self.write("proc/self/mountinfo", f"2 1 8:1 {source} /{target} {options} - {filesystem} /dev/sda1 rw\n")
 
     def add_data(self, directory):
         self.write(f"{directory}/meta.properties", "")
@@ -173,7 +176,7 @@ def test_two_directories_with_data_stop_the_start_until_a_variable_chooses(conta
         (["var/lib/kafka/data"], "", "var/lib/kafka/data/millstream"),
         (["kafka"], "", "kafka/millstream"),
         ([], "", "tmp/logs"),
-        (["scripts"], "", "tmp/logs"),
+        (["scripts"], "scripts/start.sh", "tmp/logs"),
         (["data", "tmp"], "", "tmp/logs"),
         (["data", "tmp/logs"], "", "tmp/logs"),
         (["data"], "data/bootstrap.checkpoint", "tmp/logs"),
@@ -382,6 +385,8 @@ def test_volume_with_data_stays_in_use_when_another_is_added(container, director
     [
         ("var/lib/kafka/data", ""),
         ("data", ".gitkeep"),
+        ("var/lib/millstream/data", ""),
+        ("srv/my records", "lost+found/.empty"),
         ("srv/old", "meta.properties metadata/log"),
         ("bitnami", "kafka/data/meta.properties"),
     ],
@@ -398,14 +403,52 @@ def test_start_is_refused_when_the_data_would_miss_its_volume(container, volume,
     container.start(KAFKA_LOG_DIRS=f"{container.root}/tmp/logs")
 
 
+@pytest.mark.parametrize("volume", ["var/lib/kafka/data/broker-1", "bitnami/records", "data/kafka"])
+def test_volume_below_a_path_for_data_is_used_and_stays_in_use(container, volume):
+    container.mount(volume)
+    container.start()
+    assert (container.directory, "volume" in container.log) == (f"{volume}/millstream", False)
+
+    container.add_data(container.directory)
+    container.mount("kafka")
+    container.start()
+    assert container.directory == f"{volume}/millstream"
+
+
+def test_volume_below_a_path_for_data_does_not_outrank_one_on_such_a_path(container):
+    container.mount("data")
+    container.mount("data/backups")
+    container.mount("data/other-node")
+    container.add_data("data/other-node")
+    container.start()
+    assert (container.directory, "volume" in container.log) == ("data", False)
+
+
+@pytest.mark.parametrize("parent", ["kafka", "srv"])
+@pytest.mark.parametrize(
+    ("name", "file", "mount"),
+    [
+        ("scripts", "init/topics.sh", {}),
+        ("config", "", {}),
+        ("setup", "", {"options": "ro,relatime"}),
+        ("cache", "", {"filesystem": "tmpfs"}),
+        ("cache", "", {"volume": "b" * 64}),
+    ],
+)
+def test_volume_that_is_not_free_for_data_is_not_used_and_stops_nothing(container, parent, name, file, mount):
+    container.mount(f"{parent}/{name}", **mount)
+    if file:
+        container.write(f"{parent}/{name}/{file}", "")
+    container.start()
+    assert (container.directory, "volume" in container.log) == ("data", False)
+
+
 @pytest.mark.parametrize(
     ("volume", "file", "is_reported"),
     [
         ("kafka", "scripts/start.sh", True),
         ("data", "orders.csv", True),
-        ("srv/my records", "", True),
-        ("app/test-data", "", True),
-        ("opt/kafka-logs", "", True),
+        ("app/test-data", "orders.csv", True),
         ("old-kafka", "meta.properties", True),
         ("backup", "backup.json meta.properties metadata/log", True),
         ("scripts", "create-topics.sh", False),
@@ -549,19 +592,30 @@ def test_unread_file_is_only_reported_when_the_node_is_as_safe_without_it(contai
 )
 def test_only_chosen_ports_are_open_to_the_network_of_the_host(container, variables, hosts):
     variables |= {"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:PLAINTEXT,OUT_PLAINTEXT:PLAINTEXT"}
-    container.write("proc/sys/net/ipv4/conf/docker0/forwarding", "")  # as in a pod that also runs Docker
     container.start(**variables)
     assert {container.config.admin_host, *(each.host for each in container.config.listeners)} == {"0.0.0.0"}
 
+    assert "loopback" not in container.log
+
     container.write("proc/sys/net/core/netdev_max_backlog", "")
+    container.write("proc/cmdline", "BOOT_IMAGE=/vmlinuz root=/dev/mapper/root my_agent.log=1 ro quiet\n")
     container.start(**variables)
     assert (container.config.admin_host, [each.host for each in container.config.listeners]) == ("127.0.0.1", hosts)
+    assert ("set KAFKA_LISTENERS=" in container.log) == (hosts != ["0.0.0.0"])
+
+
+def test_ports_stay_on_loopback_when_the_kernel_shows_nothing_about_the_network(container):
+    shutil.rmtree(container.root / "proc/sys")
+    container.start()
+    assert {container.config.admin_host, *(each.host for each in container.config.listeners)} == {"127.0.0.1"}
 
 
 @pytest.mark.parametrize(
     ("variables", "host"), [({}, "0.0.0.0"), ({"KAFKA_LISTENERS": "PLAINTEXT://127.0.0.1:9092"}, "127.0.0.1")]
 )
-def test_ports_are_open_in_a_virtual_machine_unless_the_listener_is_on_loopback(container, variables, host):
+@pytest.mark.parametrize("word", ["init=/sbin/vminitd", "systemd.unit=kata-containers.target", "agent.log=debug"])
+def test_ports_are_open_in_a_virtual_machine_unless_the_listener_is_on_loopback(container, variables, host, word):
+    container.write("proc/cmdline", f"console=hvc0 {word} ro\n")
     container.write("proc/sys/net/core/netdev_max_backlog", "")  # it has no network namespace
     container.start(**variables)
     assert {container.config.admin_host, *(each.host for each in container.config.listeners)} == {host}
