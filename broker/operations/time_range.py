@@ -6,6 +6,7 @@ because a late record can be anywhere, and no index has the oldest timestamp of 
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from dataclasses import dataclass
 from itertools import compress
 
@@ -33,11 +34,13 @@ class TimeRange:
             return self.contains(batch.max_timestamp)
         return self.from_ms is None or batch.max_timestamp >= self.from_ms
 
-    def select(self, records: RecordColumns) -> RecordColumns:
+    def select(self, records: RecordColumns, *, first_new_offset: int | None = None) -> RecordColumns:
+        """A reader that waits for new records gets all from `first_new_offset` on, whatever their timestamps."""
         times = records.timestamps
         if not times or (self.contains(min(times)) and self.contains(max(times))):
             return records
-        kept = list(map(self.contains, times))
+        stored = len(times) if first_new_offset is None else bisect_left(records.offsets, first_new_offset)
+        kept = [*map(self.contains, times[:stored]), *[True] * (len(times) - stored)]
         return RecordColumns(
             list(compress(records.offsets, kept)),
             list(compress(times, kept)),

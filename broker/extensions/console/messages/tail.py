@@ -13,7 +13,7 @@ import json
 from bisect import bisect_right
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from itertools import accumulate
 
@@ -126,7 +126,8 @@ class _Follower:
     def __init__(self, visitor: Visitor, topic: TopicImage, query: MessageQuery, bookmark: Bookmark | None) -> None:
         self._query = query
         self._client = TopicClient(topic, visitor.connect)
-        self._search = Search(topic.name, query.selection, visitor.schemas)
+        # A start time selects among the stored records only. A new record can have an older timestamp.
+        self._search = Search(topic.name, replace(query, time_ms=None).selection, visitor.schemas)
         self._topic_id, positions = bookmark or (b"", query.since or None)
         self._positions = dict(positions or {})
         self._begins_at_end = positions is None

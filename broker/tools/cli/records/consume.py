@@ -143,7 +143,8 @@ def consume_topic(
     With --schema-registry, keys and values that have a schema are printed as JSON, and all others as they are.
 
     A time in --from or --until selects exactly the records of that range, also if their timestamps are not in order.
-    With --group, times are positions in the log, because a group must not skip records.
+    With --follow, the time selects among the stored records only, and every new record is printed. With --group, times
+    are positions in the log, because a group must not skip records.
 
     --where compares the fields of JSON values, and with --schema-registry those of values with a schema. The signs are
     =, !=, <, <=, >, >=, and ~ for a regular expression. A path can be customer.id or items[0].name.

@@ -9,7 +9,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from typing import TYPE_CHECKING, Protocol
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.consumer import THROTTLED_S_MAX, Batches, Progress
+from millstream.broker.client.consumer import THROTTLED_S_MAX, Batches
 from millstream.broker.client.errors import Unreachable
 from millstream.broker.platform.heap import keep_freed_memory
 from millstream.broker.record_files.templates import Block, Printer
@@ -64,7 +64,7 @@ def print_topic(client: Client, wanted: Wanted, properties: Properties, output: 
         ended_like_ctrl_c() if waits else nullcontext(),
     ):
         batches = subscription.batches(creates_topic=creates_topic) if waits else subscription.existing_batches(topics)
-        output.print_all(batches, subscription.progress, pipe, client.partition_counts)
+        output.print_all(batches, subscription, pipe, client.partition_counts)
         if pipe is not None:
             pipe.counts_after_close |= output.has_reached_limit  # the user has chosen the number of records
             pipe.wait(END_STALL_S_MAX)
@@ -142,8 +142,9 @@ class Output:
         self._interrupts.install(signal.SIGINT, signal.SIGTERM)
 
     def print_all(
-        self, batches: Batches, progress: Progress, pipe: OutputPipe | None, partition_counts: Mapping[str, int]
+        self, batches: Batches, subscription: Subscription, pipe: OutputPipe | None, partition_counts: Mapping[str, int]
     ) -> None:
+        progress, stored_ends = subscription.progress, subscription.stored_ends
         out, limit = sys.stdout.buffer, self._limit
         if limit == 0:
             return
@@ -153,14 +154,16 @@ class Output:
         if pipe is not None:
             progress.block_records_max = 1
         progress.with_headers = self._needs_headers or bool(self._searches)
-        if self._times:
+        if self._times and not stored_ends:
             progress.is_wanted = self._times.may_be_in
         # No progress bar if the records are printed to the terminal, or if there is no end.
         total = None if sys.stdout.isatty() else progress.remaining()
         with progress_bar("Consuming", total=total) if total else nullcontext(_no_progress) as advance:
             for (topic, partition), records in batches:
                 advance(len(records))
-                found = self._times.select(records) if self._times else records
+                found = records
+                if self._times:
+                    found = self._times.select(records, first_new_offset=stored_ends.get((topic, partition)))
                 for search in self._searches:
                     found = search.select(topic, found)
                 if not found:

@@ -22,6 +22,7 @@ from millstream.broker.tools.cli.records.consume_positions import (
     check_offset,
     say_if_held_back,
     start_positions,
+    start_time_ms,
 )
 from millstream.broker.tools.cli.topics.patterns import pattern_of
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
@@ -62,6 +63,8 @@ class Subscription:
         self._original: set[TopicPartition] | None = None
         self._partitions: list[TopicPartition] = []
         self._ends: Offsets = {}
+        # Where the partitions ended when a reader began that follows them from a time. Later records are new.
+        self.stored_ends: Offsets = {}
         self._next_check_s = 0.0
         self._last_reason = ""
         self.member = None if wanted.group is None else self._new_member(wanted.group, receiver, commits=commits)
@@ -94,7 +97,11 @@ class Subscription:
             # in addition to the last N.
             self._ends = end_offsets(client, partitions, read_committed=wanted.read_committed)
             self.progress.ends = ends_before(client, self._ends, wanted.until_ms)
+        elif self.member is None and start_time_ms(wanted.start) is not None:
+            self.stored_ends = end_offsets(client, partitions, read_committed=wanted.read_committed)
         self._assign(partitions)
+        for partition, end in self.stored_ends.items():
+            self.progress.positions[partition] = min(self.progress.positions[partition], end)
         return self.member.batches() if self.member else consume(client, self.progress)
 
     def batches(self, *, creates_topic: bool = True) -> Batches:

@@ -5,9 +5,12 @@ import io
 import json
 import re
 import struct
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import quote, urlencode
+from urllib.request import urlopen
 
 import pytest
 from confluent_kafka import Producer
@@ -17,6 +20,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from support.processes.console_client import ConsoleClient
 from support.processes.ports import free_ports
 from support.thread_node import ThreadNode
+from support.waiting import DEADLINE_S, wait_until
 
 from millstream.broker.client.registry import RegistryClient
 from millstream.broker.tools.cli.app import run
@@ -463,3 +467,32 @@ def test_file_of_a_page_has_the_messages_that_it_shows(node, console):
     node.write("undone", "g")
 
     assert [json.loads(line)["value"] for line in console.page(html.unescape(link)).splitlines()] == ["d", "e", "f"]
+
+
+def test_start_time_of_a_follower_selects_among_the_stored_records_only(node, command, console):
+    node.create("backlog")
+    producer, has_ended = Producer({"bootstrap.servers": node.bootstrap}), threading.Event()
+
+    def write(value, age_ms):
+        producer.produce("backlog", value, timestamp=time.time_ns() // 1_000_000 - age_ms)
+        assert producer.flush(60) == 0
+
+    def write_late_records():
+        try:
+            wait_until(lambda: write("late", 2 * HOUR_MS) or has_ended.is_set())
+        finally:
+            write("last", 0)
+
+    for value, age_ms in (("first", 0), ("old", 2 * HOUR_MS), ("second", 0)):
+        write(value, age_ms)
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(write_late_records)
+        try:
+            printed = command("consume backlog --from -1h --follow --max-messages 3").out.split()
+            with urlopen(f"{console.url}/topics/backlog/events?time=-1h", timeout=DEADLINE_S) as events:
+                shown = next(line for line in events if b"<details" in line)
+        finally:
+            has_ended.set()
+
+    assert printed == ["first", "second", "late"]
+    assert b">late<" in shown
