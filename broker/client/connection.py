@@ -17,6 +17,7 @@ from millstream.broker.client.dialing import dialer
 from millstream.broker.client.errors import (
     ClientError,
     HandshakeCut,
+    HandshakeRefused,
     InvalidArgument,
     LoginRefused,
     NoBroker,
@@ -323,7 +324,7 @@ def _encrypted(connected: socket.socket, context: ssl.SSLContext, address: Addre
     except OSError as error:
         reason = getattr(error, "verify_message", None) or getattr(error, "reason", None) or str(error)
         is_answer = isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError | ssl.SSLSyscallError)
-        raise (ClientError if is_answer else HandshakeCut)(
+        raise (HandshakeRefused if is_answer else HandshakeCut)(
             f"no encrypted connection to {_text(address)} ({reason}); check security.protocol and "
             "ssl.truststore.location"
         ) from None

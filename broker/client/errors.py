@@ -36,6 +36,10 @@ class HandshakeCut(ClientError):
     """The connection ended during the TLS handshake. The link may be down, or the listener may have no TLS."""
 
 
+class HandshakeRefused(ClientError):
+    """The server has answered the TLS handshake, but its certificate is not trusted, or it refuses this client."""
+
+
 class Unreachable(ClientError):
     """The connection was lost before the response arrived. A retry may succeed."""
 

@@ -1,8 +1,8 @@
 """The sites whose merging mirrors write to a cluster, as that cluster's clients see them.
 
 Each site has a compacted topic there. Every transaction of the site ends with a `Sender` in that topic, so the last
-record says who sends, and when. Its timestamp is by the clock of the centre. The mirror's `outgoing/site_table.py`
-describes the other records.
+record says who sends, when, and how the site is doing. Its timestamp is by the clock of the centre. A site without
+records writes a `Sender` alone. The mirror's `outgoing/site_table.py` describes the other records.
 """
 
 from __future__ import annotations
@@ -23,6 +23,22 @@ SITE_TOPICS = re.compile(r"mirror-site\.(.+)\.internal")
 SITE_HEADER = "mirror.site"
 # The key of a `Sender` is this and its cluster id, so that compaction keeps the last one of each cluster.
 SENDER_KEY = b"sender "
+# The longest time between two reports of a connected site.
+REPORT_S = 50.0
+
+
+class SiteReport(msgspec.Struct, omit_defaults=True, frozen=True):
+    """What a site says about itself. The numbers are those of its merging mirror, and None if it does not know them."""
+
+    release: str
+    # How many offsets are not sent yet, and for how long the centre has lacked some.
+    backlog: int | None = None
+    backlog_age_s: int | None = None
+    # How many offsets were deleted before they were sent.
+    lost: int | None = None
+    # How many mirrors of the site fail, and the names and reasons of the first ones.
+    failing: int = 0
+    failures: tuple[str, ...] = ()
 
 
 class Sender(msgspec.Struct, omit_defaults=True, frozen=True):
@@ -35,6 +51,8 @@ class Sender(msgspec.Struct, omit_defaults=True, frozen=True):
     sent_ms: int | None = None
     # The cluster id of another site that sends under the same name, or "".
     twin: str = ""
+    # None if the site's release has no reports.
+    report: SiteReport | None = None
 
 
 class Site(msgspec.Struct):

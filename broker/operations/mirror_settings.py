@@ -318,7 +318,7 @@ def _require_effect(settings: MirrorSettings) -> None:
     if settings.mirror_merge and settings.schema_registry_url:
         raise ConfigError(
             "a merging mirror copies no schemas, because the registries of two sites give one id to different schemas. "
-            "Let the producers use the registry of the centre, and give --schema-registry ''",
+            "To copy those of the centre to the site, add `schema_registry` to the mirror's entry in a set-up file",
             key="schema.registry.url",
         )
 

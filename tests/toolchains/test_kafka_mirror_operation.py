@@ -236,7 +236,8 @@ def test_sites_merge_into_kafka_and_one_continues_with_a_new_disk(kafka: PlainKa
     for name in ("north", "south", "north"):
         with millstream.Cluster() as site:
             site.produce("merged", [name.encode()])
-            assert not run(["mirrors", "create", name, "--to", kafka.bootstrap, "--merge", "-b", site.bootstrap])
+            options = ["--to", kafka.bootstrap, "--merge", "--topics", "merged"]
+            assert not run(["mirrors", "create", name, *options, "-b", site.bootstrap])
             wait_until(lambda name=name: not run(["mirrors", "sync", name, "-b", site.bootstrap]))
     wait_until(lambda: len(committed_values(kafka.bootstrap, "merged")) >= 3)
     records = read_partition(kafka.bootstrap, "merged", isolation_level="read_committed")

@@ -13,6 +13,7 @@ Read `mirrors.py` first, then `incoming/link.py` and `incoming/mirrored_partitio
 | `asking.py` | questions to the other nodes of this cluster |
 | `source.py`, `transfer_sizes.py` | requests to the other cluster, and how much is transferred at once |
 | `first_contact.py` | the checks before a new mirror copies, which wait while the other cluster does not answer |
+| `faults.py` | which errors last until an operator acts |
 | `incoming/` | copies records to this cluster, and looks for new topics |
 | `outgoing/` | the other direction |
 | `sync/` | copies settings, groups, ACLs and schemas, or reports their differences |

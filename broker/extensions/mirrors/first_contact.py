@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 
 from millstream.broker.controller.mirrors import Change, SetMirror
 from millstream.broker.extensions.mirrors.sync.registries import (
+    check_site_registry,
     require_free_ids,
     require_registry,
     require_registry_choice,
@@ -47,6 +48,7 @@ async def check_other_cluster(services: Services, name: str, settings: MirrorSet
     await require_registry(services, settings)
     await require_registry_choice(services, name, settings, "Add")
     await require_free_ids(services, settings)
+    await check_site_registry(services, Mirror(name, cluster_id, settings.texts))
 
 
 async def adopt_cluster(

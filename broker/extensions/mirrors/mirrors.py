@@ -14,6 +14,7 @@ from millstream.broker.controller.mirrors import Change, Refusals, unknown_mirro
 from millstream.broker.event_loop.slices import Steps, finish
 from millstream.broker.event_loop.tasks import TaskKind, start_task
 from millstream.broker.extensions.mirrors.changes import request_change
+from millstream.broker.extensions.mirrors.faults import fault_finding
 from millstream.broker.extensions.mirrors.incoming.link import Link
 from millstream.broker.extensions.mirrors.incoming.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.incoming.refresh import Refresher, runner_of
@@ -107,6 +108,7 @@ class Mirrors:
                     "Check that the other cluster answers. This shows the error:",
                     f"millstream mirrors status {name}",
                 )
+        yield from (fault_finding(name) for name, refresher in self.refreshers.items() if refresher.fault)
         for sender in self.senders.values():
             yield from sender.findings()
         yield from self._holds.findings()

@@ -222,7 +222,7 @@ class SchemaRegistry:
 
         Raises _Unanswered if this node does not lead, or could not commit the records."""
         if request.is_fast:
-            return await self._ask(lambda state: _respond(state, request)[0])
+            return await self._ask(lambda state: _respond(state, request, self._why_closed)[0])
         if len(request.body) > LARGE_BODY_BYTES:
             async with self._large:
                 return await self._compute_with_copy(request)
@@ -281,7 +281,15 @@ class SchemaRegistry:
     ) -> tuple[RegistryResponse, list[RegistryRecord]]:
         """Run a request on a thread."""
         with short_pauses:
-            return await in_worker(_respond, state, request)
+            return await in_worker(_respond, state, request, self._why_closed)
+
+    def _why_closed(self, subject: str) -> str:
+        """The registry of a site assigns no ids, because they would mean other schemas at its centre."""
+        if not (mirrors := self._publisher.image.mirrors):
+            return ""
+        from millstream.broker.operations.site_schemas import why_refused
+
+        return why_refused({name: mirror.settings for name, mirror in mirrors.items()}, subject)
 
     async def _write(
         self, former: RegistryState, response: RegistryResponse, records: list[RegistryRecord]
@@ -308,9 +316,11 @@ class SchemaRegistry:
         return answered
 
 
-def _respond(state: RegistryState, request: RegistryRequest) -> tuple[RegistryResponse, list[RegistryRecord]]:
+def _respond(
+    state: RegistryState, request: RegistryRequest, why_closed: Callable[[str], str]
+) -> tuple[RegistryResponse, list[RegistryRecord]]:
     try:
-        outcome = routes.answer(state, request)
+        outcome = routes.answer(state, request, why_closed)
     except RegistryError as error:
         return error_response(error), []
     if isinstance(outcome.response, PlainText):

@@ -33,7 +33,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 from urllib.parse import parse_qs, unquote
@@ -42,13 +42,14 @@ import msgspec
 
 from millstream.broker.extensions.schemas import deletion, registration, settings
 from millstream.broker.extensions.schemas.records import StoredSchema
-from millstream.broker.extensions.schemas.registration import INT_MAX, LATEST, Outcome, requested_schema
+from millstream.broker.extensions.schemas.registration import INT_MAX, LATEST, NO_ID, Outcome, requested_schema
 from millstream.broker.extensions.schemas.state import RegistryState
 from millstream.broker.extensions.schemas.stored_schemas import with_format
 from millstream.broker.schemas.errors import (
     INVALID_SCHEMA,
     RegistryError,
     invalid_version,
+    not_permitted,
     schema_not_found,
     subject_not_found,
     version_not_found,
@@ -108,8 +109,12 @@ class RegistryRequest:
         return self.method == "GET" and "format=" not in self.query
 
 
-def answer(state: RegistryState, request: RegistryRequest) -> Outcome:
-    """Route a request, and return its response and records. Raises RegistryError."""
+def answer(
+    state: RegistryState, request: RegistryRequest, why_closed: Callable[[str], str] = lambda subject: ""
+) -> Outcome:
+    """Route a request, and return its response and records. Raises RegistryError.
+
+    `why_closed` says why a subject accepts only imported schemas, or returns ""."""
     if request.method == FIND:
         outcome = answer(state, replace(request, method="POST"))
         if outcome.records:
@@ -119,7 +124,7 @@ def answer(state: RegistryState, request: RegistryRequest) -> Outcome:
     parameters = parse_qs(request.query, keep_blank_values=True, errors="replace")
     context = context_in_path(path[1]) if _has_context(path) else None
     segments = request.segments
-    call = _Call(state, request, parameters, context)
+    call = _Call(state, request, parameters, context, why_closed)
     allowed = _methods(segments)
     if allowed and request.method not in allowed:
         raise RegistryError(405, "HTTP 405 Method Not Allowed")
@@ -173,6 +178,7 @@ class _Call:
     request: RegistryRequest
     parameters: Mapping[str, list[str]]
     context: str | None
+    why_closed: Callable[[str], str]
 
     def parameter(self, name: str, default: str = "") -> str:
         return self.parameters.get(name, [default])[0]
@@ -286,6 +292,8 @@ def _post(call: _Call, segments: list[str]) -> Outcome:
             requested = call.schema(subject)
             force = call.request.is_forced
             outcome = registration.register(state, subject, requested, normalize=normalize, force=force)
+            if outcome.records and requested.id == NO_ID and (why := call.why_closed(subject)):
+                raise not_permitted(f"Subject {subject} accepts no new schema here: {why}")
             schema: StoredSchema = outcome.response
             # Return the schema in the form in which the client sent it. Clients cache this response for its inherited
             # rules, and Python clients can read Protobuf only as a descriptor, not as text.

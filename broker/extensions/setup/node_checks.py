@@ -16,6 +16,7 @@ from millstream.broker.config.group_configs import check_group_changes, group_de
 from millstream.broker.controller.client_quotas import check_quota, read_entity
 from millstream.broker.metadata import MetadataImage, topic_name_problem
 from millstream.broker.operations.mirror_settings import parse_settings, require_named_token
+from millstream.broker.operations.site_schemas import why_refused
 from millstream.broker.schemas.parsing import supported_types
 from millstream.broker.setup import Setup, SetupError, read_setup, topics_from_variable
 from millstream.broker.setup.description import Group, Place, Quota, Setting, Subject, Topic, texts_of
@@ -63,6 +64,9 @@ def checked_setup(config: BrokerConfig, *, metadata: MetadataImage | None, broke
     for mirror in setup.mirrors.values():
         with _at(mirror.place, mirror.settings):
             require_named_token(parse_settings(mirror.texts), config)
+    for subject in setup.schemas.values():
+        if why := why_refused({name: mirror.texts for name, mirror in setup.mirrors.items()}, subject.name):
+            raise SetupError(subject.place, why)
     subjects = _checked_subjects(setup.schemas)
     warnings: list[str] = []
     for topic in setup.topics.values():

@@ -95,6 +95,10 @@ def _known(
         state, count = mirrored.state, len(topic.partitions)
         if any(each.state == MirrorState.FAILED for each in mirrored.partitions.values()):
             state = MirrorState.FAILED
+        if state == MirrorState.FAILED or mirrored.waits_after_restore:
+            reasons = (mirrored.reason, *(partition.reason for partition in mirrored.partitions.values()))
+            status = statuses[mirrored.mirror]
+            status.fault = status.fault or f"{topic.name}: {next(filter(None, reasons), _NAMES[state])}"
         is_later = has_pages and state != MirrorState.FAILED
         offline = frozenset(each.partition for each in topic.partitions if each.leader == NO_LEADER)
         rows[mirrored.mirror].append(_Row(is_later, topic.name, mirrored, range(count), offline))
@@ -141,7 +145,7 @@ def _of_node(mirrors: Mirrors, command: DescribeMirrors) -> Steps[list[MirrorSta
         refresher = mirrors.refreshers.get(link.name)
         if refresher is not None:
             status.node_id, status.refreshed_ms = mirrors.services.node_id, refresher.refreshed_ms
-            status.problem, status.skipped = refresher.problem, refresher.skipped
+            status.problem, status.fault, status.skipped = refresher.problem, refresher.fault, refresher.skipped
         topics: dict[str, TopicStatus] = {}
         for mirrored in list(link.mirrored_partitions.values()):
             yield
@@ -211,6 +215,7 @@ def _merged(
         if known is None:
             continue
         known.problem, known.warning = known.problem or status.problem, known.warning or status.warning
+        known.fault = known.fault or status.fault
         if status.node_id >= 0:
             known.node_id, known.refreshed_ms, known.skipped = status.node_id, status.refreshed_ms, status.skipped
         if known.is_outgoing:

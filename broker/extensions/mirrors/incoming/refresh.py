@@ -18,6 +18,7 @@ from millstream.broker.controller.mirrors import TOPICS_MAX, AddMirroredTopics, 
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.task_failures import note_failure, note_success, raise_if_stopping
 from millstream.broker.event_loop.tasks import TaskKind, start_task
+from millstream.broker.extensions.mirrors.faults import is_fault
 from millstream.broker.extensions.mirrors.first_contact import adopt_cluster
 from millstream.broker.extensions.mirrors.incoming.link import Link, require_same_cluster
 from millstream.broker.extensions.mirrors.incoming.origins import FROM_HERE, find_own
@@ -71,6 +72,8 @@ class Refresher:
     def __init__(self, link: Link, services: Services, report: Report) -> None:
         self.skipped: list[Skipped] = []
         self.problem = ""
+        # What fails the health check until an operator acts, or "".
+        self.fault = ""
         self.refreshed_ms: int | None = None
         self._link = link
         self._services = services
@@ -106,6 +109,7 @@ class Refresher:
                     note_failure(loop, "refresh of mirrors", error, self._link.name)
                     logger.exception("refreshing the mirror %s failed", self._link.name)
                 self.problem = connection_problem(error, settings)
+                self.fault = self.problem if is_fault(error) else ""
                 failures += 1
             if failures:
                 pause_s = growing_pause_s(failures, settings.fetch_backoff_ms / 1000, pause_s)
@@ -144,7 +148,7 @@ class Refresher:
             await sync_late_records(run)
         except FAILURES as error:
             run.skip(LATE, ALL, f"nobody knows if there are any: {error}")
-        self.skipped, self.problem = run.skipped, ""
+        self.skipped, self.problem, self.fault = run.skipped, "", ""
         self.refreshed_ms = self._services.clock.now_ms()
         return is_complete
 

@@ -4,7 +4,7 @@
 |---|---|---|
 | records | unchanged | with a header that names the site |
 | partition | the same number | by key, as Kafka's Java producer chooses it. Without a key, by the local number |
-| topics at the target | get the partitions and settings of this cluster | are never changed |
+| topics at the target | get the partitions and settings of this cluster | keep theirs, or get `cleanup.policy` |
 | groups and schemas | are copied | are not copied |
 | table | maps offsets (`offsets.py`) | says what was sent (`site_table.py`) |
 | this cluster has lost sent records | the partition fails | it goes on with the records that were not sent |
@@ -33,7 +33,7 @@ from millstream.broker.extensions.mirrors.outgoing.records import (
 from millstream.broker.extensions.mirrors.outgoing.rounds import Lasting, MustReconnect, Rounds, SentPartition
 from millstream.broker.extensions.mirrors.outgoing.session import TABLE_CONFIGS, OutgoingSession, is_led
 from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable, Stretches
-from millstream.broker.extensions.mirrors.outgoing.topics import ensure_topic, partition_counts
+from millstream.broker.extensions.mirrors.outgoing.topics import create_merged_topic, ensure_topic, partition_counts
 from millstream.broker.extensions.mirrors.sync.remarks import Skip
 from millstream.broker.metadata import MetadataImage, TopicImage
 from millstream.broker.metadata_log import uuid_text
@@ -79,7 +79,9 @@ class MergingSession(OutgoingSession):
         for name, topic in topics.items():
             there = self._settings.target_name(name)
             try:
-                self._rounds.partition_counts[there] = existing.get(there) or ensure_topic(self._target, there, -1, {})
+                self._rounds.partition_counts[there] = existing.get(there) or create_merged_topic(
+                    self._own, self._target, name, there
+                )
                 self._resume(topic, skip)
             except KafkaError as error:
                 self._has_left_out = True
@@ -127,8 +129,13 @@ class MergingRounds(Rounds):
         # The errors of batches of which only some parts were written, under the names that `_produce` got.
         self._torn: dict[TopicPartition, BatchRefused] = {}
 
+    def copy(self, partitions: Mapping[TopicPartition, SentPartition]) -> int | None:
+        if self._site.is_outdated:
+            self.commit_entries([])
+        return super().copy(partitions)
+
     def commit_entries(self, entries: Sequence[Entry]) -> None:
-        sent_ms = None if entries else read_site(self._target, self._name).sent_ms or -1
+        sent_ms = None if entries else self._site.last_sent_ms(self._target)
         records = self._write_entries([*entries, self._site.sender(sent_ms)])
         self._producer.commit()
         self._site.committed(records, self._target)

@@ -15,6 +15,7 @@ run the mirror for a moment, the transactional id fences the former one.
 | `records.py` | committed records as batches of a producer |
 | `offsets.py` | the table of offsets |
 | `merging.py`, `site_table.py` | what differs if many sites write the same topics |
+| `reporting.py` | what a site tells its centre about itself |
 | `progress.py`, `backlog.py` | how far it has sent, what waits and what is lost, also without the target |
 | `holds.py`, `disk_use.py` | on every node: unsent records do not expire, and health warns before they fill the disk |
 """
@@ -31,34 +32,43 @@ from functools import partial
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, Unreachable
 from millstream.broker.client.mirrors import STALLED, MirrorStatus, PartitionStatus, SentEnds, Skipped, TopicStatus
 from millstream.broker.client.offsets import end_offsets
+from millstream.broker.client.sites import SITE_TOPICS
 from millstream.broker.client.transactional_producer import BatchRefused
 from millstream.broker.config import MIN_ISR
 from millstream.broker.controller.mirrors import Change, settings_checksum
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.mirrors.daemon_thread import in_daemon_thread
+from millstream.broker.extensions.mirrors.faults import fault_finding, is_fault, unmatched_patterns
 from millstream.broker.extensions.mirrors.first_contact import adopt_cluster, require_other_cluster
 from millstream.broker.extensions.mirrors.outgoing.backlog import Backlog, Waiting
 from millstream.broker.extensions.mirrors.outgoing.groups import GroupRefresher, copy_all_but_topics
 from millstream.broker.extensions.mirrors.outgoing.merging import MergingSession
 from millstream.broker.extensions.mirrors.outgoing.offsets import read_current_table
+from millstream.broker.extensions.mirrors.outgoing.reporting import Reporter
 from millstream.broker.extensions.mirrors.outgoing.rounds import Lasting, MustReconnect, SentPartition
 from millstream.broker.extensions.mirrors.outgoing.session import LEFT_ALONE, OutgoingSession
 from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable
 from millstream.broker.extensions.mirrors.outgoing.topics import copy_topic_settings, sent_topics
 from millstream.broker.extensions.mirrors.own_client import own_client
-from millstream.broker.extensions.mirrors.sync.registries import send_schemas
-from millstream.broker.extensions.mirrors.sync.remarks import adding_to
+from millstream.broker.extensions.mirrors.sync.registries import require_no_own_schemas, send_schemas
+from millstream.broker.extensions.mirrors.sync.remarks import adding_to, name_first
 from millstream.broker.extensions.mirrors.sync.setting_rules import EXCLUDED
 from millstream.broker.extensions.mirrors.transfer_sizes import MirrorMemory
 from millstream.broker.handler_support import Services
 from millstream.broker.health.findings import Finding, Kind, Severity
-from millstream.broker.metadata import Mirror, MirrorState
+from millstream.broker.metadata import MetadataImage, Mirror, MirrorState
 from millstream.broker.metadata_log import uuid_text
-from millstream.broker.operations.mirror_settings import CLIENT_ID, PROMPT_S, STALLED_AFTER_ERROR_S, MirrorSettings
+from millstream.broker.operations.mirror_settings import (
+    CLIENT_ID,
+    PROMPT_S,
+    STALLED_AFTER_ERROR_S,
+    MirrorSettings,
+    topic_matcher,
+)
 from millstream.broker.platform.cores import run_on_any_core
 from millstream.broker.platform.outside_threads import OutsideThreads
 from millstream.protocol import KafkaError, ProtocolError, TopicPartition
@@ -69,6 +79,9 @@ FIRST_RETRY_S = 0.5
 STOP_TIMEOUT_S = 5.0
 # How long the checks at the target's first answer may take.
 ADOPTION_S_MAX = 120.0
+# How long a mirror waits for the listeners of its starting node before that is a problem, and how often it tries.
+START_S_MAX = 30.0
+START_RETRY_S = 0.1
 
 
 class Outgoing:
@@ -87,6 +100,10 @@ class Outgoing:
         self._settings = settings
         self._services = services
         self._problem = ""
+        # Whether `_problem` lasts until an operator acts.
+        self._has_fault = False
+        # The patterns that seem to be misspelled at the last check of the topics, with reasons.
+        self._misspelled: list[Skipped] = []
         self._refreshed_ms: int | None = None
         # The topics, partitions and settings that could not be copied at the last check of the topics, with reasons.
         self._skipped: list[Skipped] = []
@@ -95,6 +112,7 @@ class Outgoing:
         self._groups = GroupRefresher(mirror.name, settings, services)
         self._site = SiteTable(mirror.name, services.cluster_id, services.node_id) if settings.mirror_merge else None
         self._backlog = Backlog(mirror, settings, services, change, self._complete_s)
+        self._reporter = None if self._site is None else Reporter(self._site, settings, services)
         self._lasting = Lasting(memory)
         self._session: OutgoingSession | None = None
         # The progress of the partitions in the last session that had any. The status shows it until a new session
@@ -113,6 +131,8 @@ class Outgoing:
             target.interrupt()  # it may complete its transaction, which would otherwise hold up the target's consumers
         self._groups.stop()
         await self._backlog.stop()
+        if self._reporter is not None:
+            await self._reporter.stop()
         threads = (self._thread, self._groups.thread)
         joining = OutsideThreads("mirror-stop", threads_max=len(threads), call_s_max=None)
         await asyncio.gather(*(joining.run(thread.join, STOP_TIMEOUT_S) for thread in threads))
@@ -129,8 +149,9 @@ class Outgoing:
 
     def findings(self) -> Iterator[Finding]:
         name = self._mirror.name
-        refused = filter(self._has_failed, list(self._lasting.refusals))
-        if failed := sorted({*refused, *filter(self._has_lag, self._blocked)}):
+        if self._has_fault or self._misspelled:
+            yield fault_finding(name)
+        if failed := self._failed_partitions():
             yield Finding(
                 Kind.MIRROR_FAILED,
                 Severity.WARNING,
@@ -164,8 +185,9 @@ class Outgoing:
             node_id=self._services.node_id,
             refreshed_ms=self._refreshed_ms,
             problem=problem,
+            fault=self._fault(),
             warning=self._site.warning if self._site else "",
-            skipped=[*self._skipped, *self._groups.skipped],
+            skipped=[*self._misspelled, *self._skipped, *self._groups.skipped],
             topics=list(topics.values()),
             sent=self.sent_ends(),
         )
@@ -176,6 +198,22 @@ class Outgoing:
             if progress is not None:
                 found.ends.setdefault(uuid_text(topic_id), {})[index] = progress.offset, progress.leader_epoch
         return found
+
+    def _failed_partitions(self) -> list[TopicPartition]:
+        refused = filter(self._has_failed, list(self._lasting.refusals))
+        return sorted({*refused, *filter(self._has_lag, self._blocked)})
+
+    def _fault(self) -> str:
+        """The reason for the first finding that fails the health check, or ""."""
+        if self._has_fault:
+            return self._problem
+        for topic, index in self._failed_partitions():
+            reasons = (remark.why for remark in self._skipped if remark.name in (topic, f"{topic}-{index}"))
+            why = self._reason((topic, index), None) or next(reasons, "the target refuses it")
+            return f"{topic}-{index}: {why}"
+        for remark in self._misspelled:
+            return f"{remark.name}: {remark.why}"
+        return "records were deleted before they were sent" if any(self._backlog.findings()) else ""
 
     def _sent(self, one: TopicPartition) -> SentPartition | None:
         session = self._session  # the thread can replace it at any time
@@ -256,6 +294,7 @@ class Outgoing:
 
     def _run(self) -> None:
         run_on_any_core()
+        self._wait_for_own_node()
         failures = 0
         while not self._is_stopped.is_set():
             self._session = None
@@ -266,7 +305,7 @@ class Outgoing:
                 # why.
                 failures = -1
             except (ClientError, KafkaError, ProtocolError, OSError) as error:
-                self._failed(str(error))
+                self._failed(str(error), has_fault=is_fault(error))
             except BaseException:
                 logger.exception("the mirror %s has failed", self._mirror.name)
                 self._failed("an internal error, see the log of the node")
@@ -276,6 +315,20 @@ class Outgoing:
             first_s = self._settings.fetch_backoff_ms / 1000 if self._settings.mirror_merge else FIRST_RETRY_S
             longest_s = self._settings.mirror_failed_retry_max_backoff_ms / 1000
             self._is_stopped.wait(growing_pause_s(failures + 1, first_s, longest_s))
+
+    def _wait_for_own_node(self) -> None:
+        """A node starts its mirrors before its listeners."""
+        until_s = time.monotonic() + START_S_MAX
+        while time.monotonic() < until_s:
+            try:
+                with closing(own_client(self._services, CLIENT_ID, timeout_s=STOP_TIMEOUT_S)) as own:
+                    own.any()
+            except Unreachable:
+                if not self._is_stopped.wait(START_RETRY_S):
+                    continue
+            except (ClientError, KafkaError, ProtocolError, OSError):
+                pass  # the first session reports it
+            return
 
     def _copy_until_error(self) -> None:
         own, target = own_client(self._services, CLIENT_ID), Client(self._settings.bootstrap)
@@ -293,6 +346,7 @@ class Outgoing:
         )
         with closing(own), closing(target):
             if self._may_send_to(target):
+                require_no_own_schemas(self._services, self._mirror, own)
                 self._session.run(self._refreshed, self._groups.offer)
 
     def _may_send_to(self, target: Client) -> bool:
@@ -310,16 +364,37 @@ class Outgoing:
         # Each cluster has its own min.insync.replicas, so that difference needs no attention. `sync` still lists it.
         self._skipped = [each for each in skipped if not (each.name.startswith(f"{MIN_ISR} ") and EXCLUDED in each.why)]
         self._left_out, self._blocked = self._session.left_out, frozenset(self._session.blocked)
+        self._misspelled = _misspelled(self._settings, self._services.metadata.image)
+        self._has_fault = False
         self._problem, self._refreshed_ms = "", self._services.clock.now_ms()
 
-    def _failed(self, why: str) -> None:
+    def _failed(self, why: str, *, has_fault: bool = False) -> None:
         problem = self._problem_text(why)
         if problem != self._problem and not self._is_stopped.is_set():
             logger.warning("the mirror %s: %s. It tries again", self._mirror.name, problem)
-            self._problem = problem
+            self._problem, self._has_fault = problem, has_fault
 
     def _problem_text(self, why: str) -> str:
         return f"copying to {','.join(self._settings.bootstrap_servers)} failed: {why}"
+
+
+def _misspelled(settings: MirrorSettings, image: MetadataImage) -> list[Skipped]:
+    """The patterns of a merging mirror that match no topic, while no mirror copies some topic of an application.
+
+    Without such a topic, nothing is left out, and the named one may be created later. Raises KafkaError."""
+    if not settings.mirror_merge or not (patterns := unmatched_patterns(settings, image.topics_by_name)):
+        return []
+    matchers = [topic_matcher(mirror.settings) for mirror in image.mirrors.values() if mirror.is_outgoing]
+    unsent = sorted(
+        name
+        for name, topic in image.topics_by_name.items()
+        if not name.startswith("_") and not SITE_TOPICS.fullmatch(name) and topic.topic_id not in image.mirror_topics
+        if not any(matches(name) for matches in matchers)
+    )
+    if not unsent:
+        return []
+    why = f"no topic matches it, and no mirror sends {name_first(unsent)}. Correct the name, or create the topic"
+    return [Skipped("pattern", pattern, why) for pattern in patterns]
 
 
 async def sync_now(

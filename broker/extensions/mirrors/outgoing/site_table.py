@@ -29,11 +29,21 @@ from functools import partial
 
 import msgspec
 
+from millstream import __version__
 from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, epoch_end
-from millstream.broker.client.sites import SENDER_KEY, SITE_TOPIC, Sender, decode_sender, twins_sentence
+from millstream.broker.client.sites import (
+    REPORT_S,
+    SENDER_KEY,
+    SITE_TOPIC,
+    Sender,
+    SiteReport,
+    decode_sender,
+    read_site,
+    twins_sentence,
+)
 from millstream.broker.extensions.mirrors.outgoing.offsets import Entry
 from millstream.broker.extensions.mirrors.outgoing.records import OutgoingBatch
 from millstream.broker.metadata import SentProgress
@@ -76,10 +86,13 @@ class SiteTable:
     def __init__(self, name: str, cluster_id: str, node_id: int) -> None:
         self.name = name
         self.stretches: dict[PartitionKey, dict[str, Stretch]] = {}
+        # `Reporter` replaces it, on another thread.
+        self.report = SiteReport(__version__)
         self._own = Sender(cluster_id, node_id, secrets.token_hex(ID_BYTES))
         # The last record that was read or written, and the last sender that this run has written.
         self._last: Record | None = None
         self._written: Sender | None = None
+        self._written_s = -math.inf
         # Whether the records so far have a sender of this run, and one of this cluster. Senders before those may be
         # former disks. `_successor` is another cluster that has sent after the last earlier run of this one.
         self._has_sent = self._has_sent_earlier = False
@@ -101,12 +114,22 @@ class SiteTable:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the table lacks a record of this run, or a change of `twin`."""
-        return self._written is None or self._written.twin != self.twin
+        """Whether the table needs a new sender, because its last one is old or lacks news that should not wait."""
+        written, report = self._written, self.report
+        if written is None or written.report is None or time.monotonic() - self._written_s >= REPORT_S:
+            return True
+        has_caught_up = report.backlog == 0 and written.report.backlog != 0
+        return has_caught_up or (written.twin, written.report.failing) != (self.twin, report.failing)
+
+    def last_sent_ms(self, target: Client) -> int:
+        """The `sent_ms` of a sender without records. Raises ClientError or KafkaError."""
+        if self._last is not None and (sent_ms := decode_sender(self._last).sent_ms) is not None:
+            return sent_ms
+        return read_site(target, self.name).sent_ms or -1  # only the centre knows its time of the last records
 
     def sender(self, sent_ms: int | None) -> Entry:
         """The record that ends a transaction. `sent_ms` is that of `Sender`."""
-        sender = msgspec.structs.replace(self._own, sent_ms=sent_ms, twin=self.twin)
+        sender = msgspec.structs.replace(self._own, sent_ms=sent_ms, twin=self.twin, report=self.report)
         return SENDER_KEY + sender.cluster.encode(), msgspec.json.encode(sender)
 
     def read_all(self, target: Client) -> None:
@@ -133,7 +156,7 @@ class SiteTable:
         """Note the records of an own transaction, with their offsets. Raises ClientError or KafkaError."""
         if self._last is not None and records[0].offset <= self._last.offset:
             raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, f"the target has lost records of {self._log(target)}")
-        self._written = decode_sender(records[-1])
+        self._written, self._written_s = decode_sender(records[-1]), time.monotonic()
         if self._follows(records[0].offset) and records[-1].offset - records[0].offset == len(records) - 1:
             for record in records:
                 self._apply(record)

@@ -18,6 +18,7 @@ from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.client.topics import add_partitions, create_topic
 from millstream.broker.extensions.mirrors.sync.remarks import Remarks, Skip, name_first
 from millstream.broker.extensions.mirrors.sync.setting_rules import (
+    POLICY,
     Configs,
     Difference,
     Sides,
@@ -85,10 +86,7 @@ def prepare_topic(target: Client, name: str, partitions: int, existing: int | No
     `existing` is None if the topic does not exist. Settings that the target refuses are left out. Raises ClientError or
     KafkaError."""
     if existing is None:
-        replicas = -1
-        if target.any().version(ApiKey.CREATE_TOPICS) < DEFAULT_REPLICAS_MIN_VERSION:
-            partitions, replicas = max(1, partitions), min(REPLICAS, len(target.brokers()))
-        create = partial(create_topic, target, name, partitions=partitions, replication_factor=replicas)
+        create = _creator(target, name, partitions)
         try:
             create(configs=configs)
         except KafkaError as error:
@@ -109,6 +107,30 @@ def ensure_topic(target: Client, name: str, partitions: int, configs: Mapping[st
     with ignoring(ErrorCode.TOPIC_ALREADY_EXISTS):
         prepare_topic(target, name, partitions, None, configs)
     return target.retry(lambda: _require_leaders(target, name, 1))
+
+
+def create_merged_topic(own: Client, target: Client, name: str, name_there: str) -> int:
+    """Create a topic at a centre, with the `cleanup.policy` that it has here. Returns its number of partitions.
+
+    Its other settings are the centre's defaults, because a site's retention is meant for a small disk. Raises
+    ClientError or KafkaError."""
+    configs = describe_topics_configs(own, [name]).get(name)
+    if configs is None:
+        raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {name} was deleted here")
+    policy = {POLICY: configs[POLICY].value or ""}
+    if "compact" in policy[POLICY]:  # `ensure_topic` would leave out a setting that the centre refuses
+        with ignoring(ErrorCode.TOPIC_ALREADY_EXISTS):
+            _creator(target, name_there, -1)(configs=policy)
+        return target.retry(lambda: _require_leaders(target, name_there, 1))
+    return ensure_topic(target, name_there, -1, policy)
+
+
+def _creator(target: Client, name: str, partitions: int) -> Callable[..., object]:
+    """`create_topic` with the target's default number of replicas."""
+    replicas = -1
+    if target.any().version(ApiKey.CREATE_TOPICS) < DEFAULT_REPLICAS_MIN_VERSION:
+        partitions, replicas = max(1, partitions), min(REPLICAS, len(target.brokers()))
+    return partial(create_topic, target, name, partitions=partitions, replication_factor=replicas)
 
 
 def _accepted(configs: Mapping[str, str], validate: Callable[[Mapping[str, str]], object]) -> dict[str, str]:

@@ -49,7 +49,7 @@ def list_all(client: Client, as_json: Json = False) -> None:
             "failed": sum(topic.state == "FAILED" or _has_failed(topic) for topic in status.topics),
             "stalled": sum(any(each.state == STALLED for each in topic.partitions) for topic in status.topics),
             "lag": _total_lag(status),
-            "problem": status.problem or status.warning or _pause_reason(status) or _late_problem(status),
+            "problem": status.problem or status.fault or status.warning or _late_problem(status),
         }
         for status in describe_mirrors(client)
     ]
@@ -84,11 +84,6 @@ def _site_row(site: Site) -> dict[str, object]:
         "last_sent_ms": site.sent_ms,
         "problem": site.problem or None,
     }
-
-
-def _pause_reason(status: MirrorStatus) -> str:
-    """Only a restore gives a pause a reason."""
-    return next((f"paused: {topic.reason}" for topic in status.topics if topic.state == "PAUSED" and topic.reason), "")
 
 
 def _late_problem(status: MirrorStatus) -> str | None:

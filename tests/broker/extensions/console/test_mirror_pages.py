@@ -107,7 +107,9 @@ def test_paused_mirror_has_an_unknown_lag_and_its_previews_say_so(nodes) -> None
 def test_centre_lists_its_sites_and_a_site_shows_its_failed_partition(nodes) -> None:
     here, console, there = nodes
     there.create("readings", "a")
-    assert not run(["mirrors", "create", "north", "--to", here.bootstrap, "--merge", "-b", there.bootstrap])
+    assert not run(
+        ["mirrors", "create", "north", "--to", here.bootstrap, "--merge", "-t", "readings", "-b", there.bootstrap]
+    )
     waiting.wait_until(lambda: any(each["sent_ms"] for each in console.view("/mirrors")["sites"]))
     assert f"north {there.services.cluster_id} 20" in text_of(console.page("/mirrors"))
 

@@ -24,7 +24,7 @@ from millstream.broker.tools.cli.app import run
 from millstream.protocol.partitioner import partition_of
 
 TOPIC = "readings"
-PROMPT = {**QUICK, "linger.ms": "0"}
+PROMPT = {**QUICK, "linger.ms": "0", "topics.include": ".*"}
 
 
 class Site(ThreadNode):
@@ -133,7 +133,7 @@ def test_keys_of_sites_with_different_partitions_meet_in_order_with_the_name_of_
     ]
 
 
-def test_centre_keeps_its_own_settings_and_partitions(site, centre):
+def test_created_topic_gets_the_cleanup_policy_and_otherwise_the_defaults_of_the_centre(site, centre):
     site.create(TOPIC, "AB", partitions=2, configs={"retention.ms": "3600000", "cleanup.policy": "compact"})
     site.merge(centre)
     site.wait_until_sent()
@@ -143,7 +143,7 @@ def test_centre_keeps_its_own_settings_and_partitions(site, centre):
     site.wait_until_sent()
 
     configs = describe_topics_configs(centre.client, [TOPIC])[TOPIC]
-    assert (configs["retention.ms"].value, configs["cleanup.policy"].value) == ("604800000", "delete")
+    assert (configs["retention.ms"].value, configs["cleanup.policy"].value) == ("604800000", "compact")
     assert (letters(centre), centre.client.partitions(TOPIC), site.status().skipped) == ("ABC", [0], [])
 
 
@@ -398,15 +398,6 @@ def test_site_goes_on_when_the_centre_loses_its_topic_and_starts_again_when_it_l
     wait_until(lambda: partition_counts(centre.client, [TOPIC]) and letters(centre) == "ABCD")
 
 
-def test_site_with_a_registry_must_decline_schemas_and_one_without_need_not(start, capfd):
-    registry = {"schema.registry.enable": "true", "schema.registry.port": "0"}
-    centre, site = start("centre", registry), start("site", registry)
-    assert site.mirrors("create", "north", "--to", centre.bootstrap, "--merge") == 1
-    assert "ids mean other schemas at the centre" in capfd.readouterr().err
-    site.merge(centre, schema_registry_url="")
-    start("plain").merge(centre, "south")
-
-
 @pytest.mark.exhaustive
 def test_clones_of_one_disk_are_noticed_and_send_each_record_once(start, site, centre, tmp_path):
     site.create(TOPIC, "12")
@@ -492,6 +483,7 @@ def test_options_and_commands_without_a_meaning_are_refused(site, centre, capfd)
     create = ["create", "north", "--to", centre.bootstrap, "--merge"]
     assert "--merge needs --to" in refusal("create", "north", "--from", centre.bootstrap, "--merge")
     assert "only for mirrors that copy to" in refusal("create", "in", "--from", centre.bootstrap, "-s", "linger.ms=1")
+    assert "needs the names of its topics" in refusal(*create)
     assert "no effect on a merging mirror" in refusal(*create, "--set", "groups.include=a")
     assert "copies no schemas" in refusal(*create, "--schema-registry", f"http://{centre.bootstrap}")
     site.merge(centre)

@@ -88,7 +88,7 @@ def test_backlog_needs_no_lookups_unless_its_rounds_pause(tmp_path, link, monkey
     link.lead_to(centre)
     with centre, ThreadNode(tmp_path / "site") as site:
         site.create(TOPIC, "ABCDEFGH")
-        options = ["--to", link.bootstrap, "--merge", "--set=fetch.max.bytes=1", "--set=linger.ms=0"]
+        options = ["--to", link.bootstrap, "--merge", "-t", TOPIC, "--set=fetch.max.bytes=1", "--set=linger.ms=0"]
         assert not run(["mirrors", "create", "north", *options, "-b", site.bootstrap])
         wait_until(lambda: centre.client.with_leader([(TOPIC, 0)]) and centre.read(TOPIC) == "ABCDEFGH")
 

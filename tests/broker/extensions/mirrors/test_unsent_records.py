@@ -43,6 +43,7 @@ SITE = {"log.retention.check.interval.ms": "50"}
 # The target keeps its own retention.
 MIRROR = {**QUICK, "mirror.direction": "out", "topic.properties.exclude": ".*", "request.timeout.ms": "5000"}
 MERGING = {**QUICK, "mirror.direction": "out", "mirror.merge": "true", "linger.ms": "0", "request.timeout.ms": "5000"}
+MERGING["topics.include"] = ".*"
 
 
 @pytest.fixture
