@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 
 from millstream.broker.client.client import Client, partitions_in
 from millstream.broker.client.configs import describe_topics_configs
@@ -13,6 +13,7 @@ from millstream.broker.client.reassignments import (
     elect_leaders,
     fenced_brokers,
     reassign,
+    reassignments,
     registered_brokers,
     running_moves,
     unregister_broker,
@@ -21,8 +22,8 @@ from millstream.broker.client.sizes import ReplicaSizes, replica_sizes
 from millstream.broker.config import MIN_ISR
 from millstream.broker.operations.move_throttles import MoveThrottle
 from millstream.broker.operations.placement import Move, Placement, moves_to
-from millstream.broker.operations.plan import Plan
-from millstream.broker.text.printing import count_text
+from millstream.broker.operations.plan import SILENT, Consent, Plan, Report, Result
+from millstream.broker.text.printing import count_text, size_text
 from millstream.broker.text.topic_names import name_partitions
 from millstream.protocol import ErrorCode, TopicPartition
 from millstream.protocol.messages.cluster import MACHINE_TAG
@@ -34,20 +35,36 @@ ARRIVAL_CHECKS_MAX = 20
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MovePlan(Plan):
-    moves: Sequence[Move]
+    """`replaced` are the partitions that are moving to other nodes now. `bytes_per_second` limits each node.
 
-    def apply(
-        self, client: Client, throttle: MoveThrottle, bytes_per_second: int | None, *, keep_number: bool = False
-    ) -> None:
-        """Start the moves, without waiting for them."""
-        throttle.start(client, self.moves, bytes_per_second, keep_number=keep_number)
+    `keep_number` refuses a move that changes a replication factor. Unless the plan `waits`, `apply` only starts the
+    moves, and the caller ends `throttle` where no controller does."""
+
+    moves: Sequence[Move]
+    replaced: Sequence[TopicPartition] = ()
+    bytes_per_second: int | None = None
+    throttle: MoveThrottle = field(default_factory=MoveThrottle)
+    keep_number: bool = False
+    waits: bool = False
+
+    def apply(self, client: Client, report: Report = SILENT) -> Result[Sequence[Move]]:
+        """`report.advance` gets the copied bytes."""
+        if not self.moves:
+            return Result(())
+        self.throttle.start(client, self.moves, self.bytes_per_second, keep_number=self.keep_number)
+        if self.waits:
+            wait_for_moves(client, report)
+            self.throttle.end(client)
+            self.elect_leaders(client)
+            self._check_arrival(client)
+        return Result(self.moves)
 
     def elect_leaders(self, client: Client) -> None:
         """For the end of the moves, which may have changed the preferred leaders."""
         elect_leaders(client, [(move.topic, move.partition) for move in self.moves], unclean=False)
 
-    def check_arrival(self, client: Client) -> None:
-        """For the end of the moves. Raises ClientError if some were cancelled or replaced."""
+    def _check_arrival(self, client: Client) -> None:
+        """Raises ClientError if some moves were cancelled or replaced."""
         for _ in range(ARRIVAL_CHECKS_MAX):
             if not (elsewhere := _not_arrived(client, self.moves)):
                 return
@@ -58,15 +75,59 @@ class MovePlan(Plan):
         )
 
 
-def plan_moves(client: Client, moves: Sequence[Move]) -> MovePlan:
+def plan_moves(
+    client: Client, moves: Sequence[Move], bytes_per_second: int | None = None, left_out: Sequence[TopicPartition] = ()
+) -> MovePlan:
+    """`left_out` is that of a `Placement`. A replica that a running move adds does not count as present."""
+    running = reassignments(client)
+    planned: list[Move] = []
+    replaced: list[TopicPartition] = []
+    for move in moves:
+        if (ongoing := running.get((move.topic, move.partition))) is None:
+            planned.append(move)
+            continue
+        planned.append(replace(move, before=[node for node in ongoing.replicas if node not in ongoing.adding_replicas]))
+        if set(move.after) != set(ongoing.replicas) - set(ongoing.removing_replicas):
+            replaced.append((move.topic, move.partition))
+    notes = [f"This replaces the running moves of {_names(replaced)}."] if replaced else []
+    if waiting := _without_source(client, planned):
+        notes.append(f"Without a leader, nothing can be copied from {_names(waiting)}. These moves wait for one.")
+    if left_out:
+        notes.append(
+            f"The plan leaves out {_names(left_out)}, because nothing can be copied from a partition without a leader. "
+            "Start the nodes that have the records, and plan again. If those are gone for ever, delete the topic, or "
+            "give the partitions new, empty replicas with `millstream partitions move` and an unclean election."
+        )
+    is_limited = bytes_per_second and any(move.added for move in planned)
+    return MovePlan(
+        title="New moves",
+        losses=_replica_losses(client, planned),
+        counts=[f"Each node copies up to {size_text(bytes_per_second or 0)} per second."] if is_limited else [],
+        notes=notes,
+        moves=planned,
+        replaced=replaced,
+        bytes_per_second=bytes_per_second,
+    )
+
+
+def _names(partitions: Sequence[TopicPartition]) -> str:
+    return name_partitions([f"{topic}-{index}" for topic, index in partitions])
+
+
+def _without_source(client: Client, moves: Sequence[Move]) -> list[TopicPartition]:
+    copied = {(move.topic, move.partition) for move in moves if move.added}
+    partitions = partitions_in(client.topics(None)) if copied else {}
+    return sorted(key for key, partition in partitions.items() if key in copied and partition.leader_id < 0)
+
+
+def _replica_losses(client: Client, moves: Sequence[Move]) -> list[str]:
     shrinking: dict[str, list[Move]] = {}
     for each in moves:
         if 0 < len(each.after) < len(each.before):
             shrinking.setdefault(each.topic, []).append(each)
     settings = describe_topics_configs(client, sorted(shrinking), keys=[MIN_ISR], refused={})
     minimums = {topic: int(found[MIN_ISR].value or 1) for topic, found in settings.items() if MIN_ISR in found}
-    losses = [_replica_loss(topic, shrinking[topic], minimums) for topic in sorted(shrinking)]
-    return MovePlan(title="New moves", losses=losses, moves=moves)
+    return [_replica_loss(topic, shrinking[topic], minimums) for topic in sorted(shrinking)]
 
 
 def _replica_loss(topic: str, moves: Sequence[Move], minimums: Mapping[str, int]) -> str:
@@ -89,6 +150,25 @@ def _not_arrived(client: Client, moves: Sequence[Move]) -> list[str]:
         for key, partition in partitions_in(client.topics(None)).items()
         if planned.get(key) not in (None, set(partition.replica_nodes))
     ]
+
+
+def wait_for_moves(client: Client, report: Report) -> None:
+    """Return when no partition is moving. `report.advance` gets the copied bytes."""
+    moving = running_moves(client)
+    targets = [(node, *key) for key, adding in moving.items() for node in adding]
+    known_missing: set[int] = set()
+    reported_bytes = 0
+    while moving:
+        missing = {node for adding in moving.values() for node in adding} - set(client.brokers())
+        for node in sorted(missing - known_missing):
+            report.say(f"Node {node} is not available. Its partitions move when it is back.")
+        known_missing = missing
+        sizes = replica_sizes(client)
+        copied_bytes = max(reported_bytes, sum(sizes.get(target, 0) for target in targets))
+        report.advance(copied_bytes - reported_bytes)
+        reported_bytes = copied_bytes
+        time.sleep(POLL_S)
+        moving = running_moves(client)
 
 
 def available_nodes(client: Client, wanted: Sequence[int] | None) -> Sequence[int]:
@@ -115,13 +195,14 @@ def new_placement(
         )
     metadata = client.retry(lambda: client.metadata(None))
     found = partitions_in(each for each in metadata.topics if topics is None or each.name in topics)
-    machines = {
-        each.broker_id: dict(each.unknown_tagged_fields or ()).get(MACHINE_TAG) for each in registered_brokers(client)
-    }
+    registered = registered_brokers(client)
+    machines = {each.broker_id: dict(each.unknown_tagged_fields or ()).get(MACHINE_TAG) for each in registered}
     return Placement(
         {key: each.replica_nodes for key, each in found.items()},
         {broker.node_id: broker.rack for broker in metadata.brokers if nodes is None or broker.node_id in nodes},
         {node: machine.decode(errors="replace") for node, machine in machines.items() if machine},
+        stopped=[broker.broker_id for broker in registered if broker.is_fenced],
+        leaderless=[key for key, partition in found.items() if partition.leader_id < 0],
     )
 
 
@@ -157,8 +238,13 @@ def cancel_moves(client: Client, partitions: Collection[TopicPartition]) -> None
 class Unregistration(Plan):
     node: int
 
-    def apply(self, client: Client) -> None:
+    @property
+    def consent(self) -> Consent:
+        return Consent.ACCEPTANCE if self.losses else Consent.NONE
+
+    def apply(self, client: Client, report: Report = SILENT) -> Result[int]:
         unregister_broker(client, self.node)
+        return Result(self.node)
 
 
 def plan_unregistration(client: Client, node: int) -> Unregistration:
@@ -175,12 +261,12 @@ def plan_unregistration(client: Client, node: int) -> Unregistration:
     losses, notes = [], []
     if lost:
         losses.append(
-            f"node {node} has the only replica of {name_partitions(lost)}. To keep the records, start it with its data "
-            "directory again, and drain it"
+            f"Node {node} has the only replica of {name_partitions(lost)}. To keep the records, start it with its data "
+            "directory again, and drain it."
         )
     if reduced:
         notes.append(
-            f"a replica is missing of {name_partitions(reduced)}. "
-            f"`millstream partitions drain {node} --execute` replaces it"
+            f"Afterwards, a replica is missing of {name_partitions(reduced)}. "
+            f"`millstream partitions drain {node} --execute` replaces it."
         )
     return Unregistration(title=f"Remove node {node}", losses=losses, notes=notes, node=node)

@@ -6,11 +6,12 @@ The first replica of a partition is its preferred leader, so the plans also spre
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from types import MappingProxyType
 
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, InvalidArgument
+from millstream.broker.operations.balancing import balance_leaders, balance_replicas
 from millstream.protocol import TopicPartition
 
 Assignments = Mapping[TopicPartition, Sequence[int]]
@@ -47,15 +48,23 @@ class Placement:
     """The current replica assignment of all partitions, and the planned changes to it.
 
     `racks` maps each node that may get new replicas to its rack. `machines` maps nodes that share a machine to that
-    machine. Two replicas of a partition are only put on the same machine if no other machine is available."""
+    machine. Two replicas of a partition are only put on the same machine if no other machine is available.
+
+    `stopped` are the registered nodes that are not available. Nothing can be copied from the `leaderless` partitions,
+    so `drain` and `balance` list them in `left_out` instead of moving them."""
 
     def __init__(
         self,
         assignments: Assignments,
         racks: Mapping[int, str | None],
         machines: Mapping[int, str] = MappingProxyType({}),
+        *,
+        stopped: Collection[int] = (),
+        leaderless: Collection[TopicPartition] = (),
     ) -> None:
         self.before = assignments
+        self.left_out: list[TopicPartition] = []
+        self._stopped, self._leaderless = stopped, frozenset(leaderless)
         self._after = {key: list(replicas) for key, replicas in assignments.items()}
         self._racks = racks
         self._machines = machines
@@ -81,6 +90,8 @@ class Placement:
         """Put all replicas of these partitions on `nodes`. Those that are there already stay.
 
         `replica_count` changes the number of replicas. Raises ClientError if there are not enough nodes."""
+        if replica_count is not None and replica_count < 1:
+            raise InvalidArgument("a partition needs at least 1 replica")
         for key in partitions:
             replicas = list(self._after[key])
             count = replica_count or len(replicas)
@@ -96,41 +107,24 @@ class Placement:
             self._set(key, replicas)
 
     def drain(self, node: int, nodes: Iterable[int]) -> None:
-        """Move all replicas of a node's machine to the other `nodes`."""
+        """Move all replicas of a node's machine to the other `nodes`. Raises ClientError."""
         leaving = self.nodes_with(node)
-        self.place(self.partitions_on(leaving), [each for each in nodes if each not in leaving])
+        partitions = self.partitions_on(leaving)
+        if not partitions and node not in self._racks and node not in self._stopped:
+            available = ", ".join(map(str, sorted(self._racks)))
+            raise ClientError(f"there is no node {node}; the available nodes are: {available}")
+        self.left_out = sorted(self._leaderless.intersection(partitions))
+        movable = [partition for partition in partitions if partition not in self._leaderless]
+        self.place(movable, [other for other in nodes if other not in leaving])
 
     def balance(self) -> None:
-        """Spread the replicas evenly over all nodes with as few moves as possible, and then the preferred leaders."""
-        while self._move_some(self._replica_counts, self._replaced):
-            pass
-        while self._move_some(self._leader_counts, self._led_by):
-            pass
-
-    def _move_some(self, counts: Counter[int], change: Callable[[list[int], int, int], list[int] | None]) -> bool:
-        """Move some replicas or preferred leaders from a node that has many to a node that has few.
-
-        `counts` has their number on each node. `change(replicas, source, target)` returns a partition's new replicas,
-        or None if it cannot make this move. Returns whether anything was moved."""
-        average = sum(counts[node] for node in self._racks) // max(len(self._racks), 1)
-        for source, target in self._uneven_pairs(counts):
-            changed = {
-                key: replicas
-                for key, before in self._after.items()
-                if source in before and (replicas := change(before, source, target)) is not None
-            }
-            wanted = max(1, min(counts[source] - average, average - counts[target]))
-            for key in _spread_over_topics(changed)[:wanted]:
-                self._set(key, changed[key])
-            if changed:
-                return True
-        return False
-
-    def _uneven_pairs(self, counts: Counter[int]) -> Iterator[tuple[int, int]]:
-        """Pairs of nodes (source, target) whose counts differ by two or more, the most uneven first."""
-        pairs = [(source, target) for source in self._racks for target in self._racks]
-        pairs.sort(key=lambda pair: counts[pair[1]] - counts[pair[0]])
-        return ((source, target) for source, target in pairs if counts[source] - counts[target] >= 2)
+        """Spread the replicas evenly over all nodes with few moves, and then the leaders. See `balancing.py`."""
+        self.left_out = sorted(self._leaderless)
+        movable = {key: replicas for key, replicas in self._after.items() if key not in self._leaderless}
+        balance_replicas(movable, self._racks, self._replaced)
+        balance_leaders(movable, self._racks)
+        for key, replicas in movable.items():
+            self._set(key, replicas)
 
     def _replaced(self, replicas: list[int], source: int, target: int) -> list[int] | None:
         """The replicas with `target` in place of `source`.
@@ -142,12 +136,6 @@ class Placement:
         if len(self._machines_of(changed)) < len(self._machines_of(replicas)):
             return None
         return changed
-
-    def _led_by(self, replicas: list[int], source: int, target: int) -> list[int] | None:
-        """The replicas with `target` as the preferred leader instead of `source`. None if that is not possible."""
-        if replicas[0] != source or target not in replicas:
-            return None
-        return [target, *(node for node in replicas if node != target)]
 
     def _choose(self, others: Sequence[int], nodes: Collection[int]) -> int:
         """The node for a new replica: on another machine and in another rack than `others` if possible, and with few
@@ -177,15 +165,6 @@ class Placement:
         self._replica_counts.update(replicas)
         self._leader_counts.update(replicas[:1])
         self._after[key] = replicas
-
-
-def _spread_over_topics(partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
-    """Sorted so that the first N partitions contain an equal share of each topic."""
-    by_topic: dict[str, list[TopicPartition]] = {}
-    for key in sorted(partitions):
-        by_topic.setdefault(key[0], []).append(key)
-    shares = [(index / len(keys), key) for keys in by_topic.values() for index, key in enumerate(keys)]
-    return [key for _, key in sorted(shares)]
 
 
 def _too_few_nodes(key: TopicPartition, count: int, nodes: Collection[int]) -> ClientError:

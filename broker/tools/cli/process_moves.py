@@ -22,8 +22,7 @@ from millstream.broker.client.sizes import replica_sizes
 from millstream.broker.config import BrokerConfig
 from millstream.broker.health.disk import nearly_full_bytes
 from millstream.broker.node.security import peer_security
-from millstream.broker.operations.move_throttles import MoveThrottle
-from millstream.broker.operations.moves import Unregistration, cancel_moves, full_sizes, new_placement, plan_moves
+from millstream.broker.operations.moves import MovePlan, Unregistration, cancel_moves, full_sizes, new_placement
 from millstream.broker.operations.placement import Assignments, Move, Placement
 from millstream.broker.platform.data_directory import DiskSpace, disk_space
 from millstream.broker.security.tls import client_context
@@ -199,12 +198,12 @@ def _move_in_rounds(client: Client, moves: Sequence[Move], disk: SharedDisk) -> 
 
 def _make(client: Client, moves: Sequence[Move], disk: SharedDisk, *, throttle: int | None) -> None:
     logger.info("moving %s between the processes of this machine", counted(len(moves), "partition"))
-    plan, limit = plan_moves(client, moves), MoveThrottle()
-    plan.apply(client, limit, throttle)
+    plan = MovePlan(moves=moves, bytes_per_second=throttle)
+    plan.apply(client)
     try:
         _wait_for_moves(client, disk)
     finally:
-        limit.end(client)
+        plan.throttle.end(client)
     plan.elect_leaders(client)
 
 

@@ -1,4 +1,4 @@
-"""The throttle of a move ends with the move and leaves an operator's own one, whichever front end has set it."""
+"""Commands and the console plan moves alike. A throttle ends with its move, and leaves an operator's own one."""
 
 import json
 import os
@@ -22,6 +22,7 @@ from millstream.broker.extensions.console.rendering.layout import read_only
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta, decode_snapshot, encode_snapshot
 from millstream.broker.operations.move_throttles import MoveThrottle, change_throttle, remove_throttles
 from millstream.broker.operations.placement import Move, moves_to
+from millstream.broker.tools.cli.app import run
 from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ResourceType
 
@@ -242,10 +243,62 @@ def test_status_leaves_the_throttle_of_other_partitions(node, apply_file, monkey
 def test_size_that_no_node_reports_is_unknown_and_not_zero(node, message):
     move = ["partitions", "move", "away", "--to", "1", "-b", node.bootstrap]
 
-    text, preview = message(*move), json.loads(message(*move, "--json"))
+    text, preview = message(*move), json.loads(message(*move, "--json").splitlines()[0])
 
     assert "To copy an unknown number of bytes" in text
     assert (preview["bytes"], [each["bytes"] for each in preview["partitions"]]) == (None, [None])
+
+
+def test_drain_names_a_partition_without_a_leader_and_leaves_it_out(node, message, capfd):
+    drain = ["partitions", "drain", "2", "-b", node.bootstrap]
+    view, page = node.console.view("/moves/plan?drain=2"), text_of(node.console.page("/moves/plan?drain=2"))
+
+    assert (view["moves"], view["left_out"]) == ([], [["away", 0]])
+    assert all("leaves out away-0" in text and "there already" not in text for text in (page, message(*drain)))
+    assert run([*drain, "--execute", "--throttle", "1000"]) == 1
+    assert "node 2 still has away-0" in capfd.readouterr().err
+    assert (running_moves(node.client), throttles(node)) == ({}, {})
+
+
+def test_named_partition_without_a_leader_is_planned_with_a_note(node, message):
+    page = text_of(node.console.page("/moves/plan?topic=away"))
+
+    for text in (page, message("partitions", "move", "away", "--to", "1", "-b", node.bootstrap)):
+        assert "nothing can be copied from away-0. These moves wait" in text
+
+
+@pytest.mark.parametrize(
+    ("query", "mistake"), [("topic=orders&replicas=0", "at least 1 replica"), ("drain=9", "there is no node 9")]
+)
+def test_preview_names_a_mistake(node, query, mistake):
+    status, reason = node.console.refusal(f"/moves/plan?{query}")
+
+    assert (status, mistake in reason) == (400, True)
+
+
+def test_old_preview_of_the_move_that_runs_loses_no_replica(node):
+    preview = node.console.preview("/moves/plan?topic=away")
+    reassign(node.client, {("away", 0): [1]}, throttle=1000)
+
+    assert preview.confirm() == CHANGED
+
+    assert (running_moves(node.client), node.console.view("/moves")["throttle"]) == ({("away", 0): [1]}, 1000)
+
+
+def test_move_that_replaces_a_running_one_is_shown_with_its_speed(node):
+    reassign(node.client, {("orders", 0): [2]})
+
+    back = node.console.submit("/moves", replicas=json.dumps({"orders": {0: [1]}}))
+    other = node.console.submit("/moves", replicas=json.dumps({"orders": {0: [1, 2]}}), throttle=5000)
+
+    assert all("replaces the running moves of orders-0" in shown.text for shown in (back, other))
+    assert ("loses" in back.text, "Each node copies up to 5.0 KB per second" in other.text) == (False, True)
+
+
+def test_dry_run_of_an_unregistration_names_the_loss_and_keeps_the_node(node, message):
+    assert "only replica of away-0" in message("cluster", "unregister", "2", "--dry-run", "-b", node.bootstrap)
+
+    assert 2 in node.services.metadata.image.brokers
 
 
 def test_move_without_a_new_replica_copies_nothing_whatever_its_size():

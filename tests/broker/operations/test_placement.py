@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from millstream.broker.client.errors import ClientError
+from millstream.broker.operations.balancing import balance_leaders
 from millstream.broker.operations.placement import Assignments, Placement
 
 NO_RACKS = {1: None, 2: None, 3: None, 4: None}
@@ -79,6 +80,88 @@ def test_balancing_keeps_replicas_distinct_and_their_number(data: st.DataObject)
     for key, moved in after(before, plan).items():
         assert len(set(moved)) == len(moved) == len(before[key])
         assert len({racks.get(node) for node in moved}) >= len({racks.get(node) for node in before[key]})
+
+
+def spread(assignments: Assignments, nodes: range, counted: slice = slice(None)) -> int:
+    """The difference between the node with the most and the one with the fewest replicas."""
+    totals = Counter(node for replicas in assignments.values() for node in replicas[counted])
+    return max(totals[node] for node in nodes) - min(totals[node] for node in nodes)
+
+
+@st.composite
+def grown_clusters(draw) -> tuple[Assignments, range]:
+    """Topics that are anywhere on some nodes, and all nodes, of which up to three are new."""
+    old = range(draw(st.integers(1, 5)))
+    nodes, rng = range(len(old) + draw(st.integers(0, 3))), draw(st.randoms(use_true_random=True))
+    shapes = draw(st.lists(st.tuples(st.integers(1, 12), st.integers(1, min(3, len(old)))), min_size=1, max_size=7))
+    topics = {f"t{number}": shape for number, shape in enumerate(shapes)}
+    if draw(st.booleans()):
+        topics["__consumer_offsets"] = (50, min(3, len(old)))
+    return {
+        (topic, index): rng.sample(old, replicas)
+        for topic, (count, replicas) in topics.items()
+        for index in range(count)
+    }, nodes
+
+
+@given(grown_clusters())
+def test_balancing_evens_out_each_topic_and_then_the_whole(cluster: tuple[Assignments, range]) -> None:
+    before, nodes = cluster
+    plan = Placement(before, dict.fromkeys(nodes))
+
+    plan.balance()
+
+    balanced = after(before, plan)
+    for topic in {topic for topic, _ in before}:
+        own = {key: replicas for key, replicas in balanced.items() if key[0] == topic}
+        assert max(spread(own, nodes), spread(own, nodes, slice(1))) <= 1
+    of_users = {key: replicas for key, replicas in balanced.items() if key[0] != "__consumer_offsets"}
+    assert max(spread(of_users, nodes), spread(balanced, nodes)) <= 1
+    # A node must lead every partition of which it has the only replica, so mixed replication factors limit this.
+    assert spread(of_users, nodes, slice(1)) <= len({len(replicas) for replicas in of_users.values()})
+    assert spread(balanced, nodes, slice(1)) <= 1 + len({len(replicas) for replicas in balanced.values()})
+    again = Placement(balanced, dict.fromkeys(nodes))
+    again.balance()
+    assert again.changes() == {}
+
+
+def test_fourth_node_gets_only_its_share_of_small_topics() -> None:
+    sizes = {"orders": 3, "payments": 3, "stock": 3, "visits": 3, "__consumer_offsets": 50}
+    before = {(topic, index): [1, 2, 3] for topic, count in sizes.items() for index in range(count)}
+    before |= {("scratch", index): [index + 1] for index in range(3)}
+    plan = Placement(before, NO_RACKS)
+
+    plan.balance()
+
+    copied = Counter(key[0] for key, replicas in plan.changes().items() for node in replicas if node not in before[key])
+    assert sorted(copied[topic] for topic in ("orders", "payments", "stock", "visits")) == [2, 2, 2, 3]
+    assert (copied["scratch"], copied["__consumer_offsets"]) == (0, 38)
+
+
+def test_leadership_passes_through_a_node_that_has_its_share() -> None:
+    before = {("a", 0): [1, 2], ("a", 1): [1, 2], ("a", 2): [2, 3], ("a", 3): [3, 4]}
+
+    balance_leaders(before, NO_RACKS)
+
+    assert sorted(replicas[0] for replicas in before.values()) == [1, 2, 3, 4]
+
+
+def test_balancing_leaves_out_only_partitions_without_a_leader() -> None:
+    before = {("a", index): [1, 9] for index in range(5)}
+    plan = Placement(before, NO_RACKS, leaderless=[("a", 0)])
+
+    plan.balance()
+
+    assert (plan.left_out, len(plan.changes()), ("a", 0) in plan.changes()) == ([("a", 0)], 3, False)
+
+
+def test_only_a_node_that_exists_can_be_drained() -> None:
+    plan = Placement({("a", 0): [7]}, NO_RACKS, stopped=[8])
+
+    for node in (1, 7, 8):  # empty, unregistered with a replica, and stopped
+        plan.drain(node, NO_RACKS)
+    with pytest.raises(ClientError, match="there is no node 9"):
+        plan.drain(9, NO_RACKS)
 
 
 def test_replicas_are_on_different_machines_if_possible() -> None:

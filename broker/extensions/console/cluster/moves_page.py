@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from http import HTTPStatus
 
@@ -60,13 +60,14 @@ from millstream.broker.extensions.console.rendering.layout import (
     text_field,
     titled,
 )
-from millstream.broker.metadata import MetadataImage
+from millstream.broker.metadata import NO_LEADER, MetadataImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations import moves as operations
-from millstream.broker.operations.move_throttles import MoveThrottle, change_throttle, owners_of, remove_throttles
-from millstream.broker.operations.placement import Move, Placement, moves_to
+from millstream.broker.operations.move_throttles import change_throttle, owners_of, remove_throttles
+from millstream.broker.operations.placement import Assignments, Move, Placement, moves_to
 from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from millstream.broker.text.printing import count_text
+from millstream.protocol import TopicPartition
 
 # How many moves one plan has. The rest needs another plan, when these are complete.
 MOVES_MAX = 500
@@ -90,11 +91,14 @@ class RunningMoves:
 
 @dataclass(slots=True)
 class MovePlan:
-    """The preview of partition moves. `total` also counts the moves beyond `MOVES_MAX`, which need another plan."""
+    """The preview of partition moves. `total` also counts the moves beyond `MOVES_MAX`, which need another plan.
+
+    `left_out` are the partitions that cannot move, because they have no leader."""
 
     moves: list[Move]
     total: int
     notes: list[str] = field(default_factory=list)
+    left_out: list[TopicPartition] = field(default_factory=list)
 
 
 async def running_moves(visitor: Visitor, progress: MoveProgress, slices: Slices) -> RunningMoves:
@@ -129,12 +133,12 @@ async def plan_moves(visitor: Visitor, parameters: Mapping[str, str], reader: Lo
     replicas = whole_number(parameters, "replicas", INT16_MAX)
     if name and name not in image.topics_by_name:
         raise HttpError(HTTPStatus.NOT_FOUND, f"there is no topic {name}")
-    assignments = await slices.run(_assignments(image))
+    assignments, leaderless = await slices.run(_assignments(image))
     racks = {node: image.brokers[node].rack for node in visitor.view.active_nodes()}
     machines = {node: broker.machine for node, broker in image.brokers.items() if broker.machine is not None}
 
     def make_plan() -> Placement:
-        plan = Placement(assignments, racks, machines)
+        plan = Placement(assignments, racks, machines, stopped=image.brokers.keys() - racks, leaderless=leaderless)
         if name:
             plan.place([key for key in assignments if key[0] == name], available, replica_count=replicas)
         elif drained is not None:
@@ -144,22 +148,27 @@ async def plan_moves(visitor: Visitor, parameters: Mapping[str, str], reader: Lo
         return plan
 
     try:
-        changes = (await in_worker(make_plan)).changes()
+        placement = await in_worker(make_plan)
     except ClientError as error:
         raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
+    changes = placement.changes()
     first = dict(list(changes.items())[:MOVES_MAX])
     logs = await reader.read([image.topics_by_name[topic] for topic in {topic for topic, _ in first}])
     sizes = {key: logs.found[key].size_bytes for key in first if key in logs.found}
-    return MovePlan(moves_to(first, assignments, sizes), len(changes), logs.notes)
+    return MovePlan(moves_to(first, assignments, sizes), len(changes), logs.notes, placement.left_out)
 
 
-def _assignments(image: MetadataImage) -> Steps[dict[tuple[str, int], Sequence[int]]]:
-    assignments: dict[tuple[str, int], Sequence[int]] = {}
+def _assignments(image: MetadataImage) -> Steps[tuple[Assignments, list[TopicPartition]]]:
+    """The replicas of all partitions, and the partitions without a leader."""
+    assignments: dict[TopicPartition, Sequence[int]] = {}
+    leaderless: list[TopicPartition] = []
     for topic in image.topics_by_name.values():
         for each in topic.partitions:
             assignments[topic.name, each.partition] = each.replicas
+            if each.leader == NO_LEADER:
+                leaderless.append((topic.name, each.partition))
         yield
-    return assignments
+    return assignments, leaderless
 
 
 def _nodes(text: str, available: list[int]) -> list[int]:
@@ -189,16 +198,15 @@ async def move_partitions(visitor: Visitor, form: Mapping[str, str]) -> None:
         for key, after in named.items()
         if after is not None
     ]
+    planned = await run_operation(visitor, lambda client: operations.plan_moves(client, moves, throttle))
     if is_from_page(form) and moves:
-        if all(list(each.before) == each.after for each in moves):
+        if not planned.replaced and all(list(move.before) == move.after for move in planned.moves):
             raise Unchanged("the replicas are there already")
-        confirm(form, await move_effect(visitor, MovePlan(moves, len(moves))))
-    keep_number = is_checked(form, "keep_number")
+        confirm(form, _effect(planned, MovePlan(moves, len(moves))))
 
     def work(client: Client) -> None:
         try:
-            if moves:
-                operations.plan_moves(client, moves).apply(client, MoveThrottle(), throttle, keep_number=keep_number)
+            replace(planned, keep_number=is_checked(form, "keep_number")).apply(client)
         finally:
             operations.cancel_moves(client, [key for key, after in named.items() if after is None])
 
@@ -313,21 +321,28 @@ def plan_page(plan: MovePlan, effect: Effect) -> Html:
 
 
 async def move_effect(visitor: Visitor, plan: MovePlan) -> Effect:
-    moves = plan.moves
+    planned = await run_operation(
+        visitor, lambda client: operations.plan_moves(client, plan.moves, None, plan.left_out)
+    )
+    return _effect(planned, plan)
+
+
+def _effect(planned: operations.MovePlan, plan: MovePlan) -> Effect:
+    moves = planned.moves
     known = [each.bytes for each in moves if each.bytes is not None]
     copied = at_least(sum(known), is_complete=len(known) == len(moves), text=size)
-    counts = [f"Copied between nodes: {copied}." if moves else "Nothing has to move: the replicas are there already."]
+    nothing = "Nothing can move." if plan.left_out else "Nothing has to move: the replicas are there already."
+    counts = [f"Copied between nodes: {copied}." if moves else nothing, *planned.counts]
     if plan.total > len(moves):
         counts.append(
             f"These are the first {len(moves)} of {plan.total:,} moves. Make another plan when they are complete."
         )
-    planned = await run_operation(visitor, lambda client: operations.plan_moves(client, moves))
     return effect_of(
         planned,
         f"Change {count_text(len(moves), 'partition')}",
-        basis=sorted((each.topic, each.partition, each.before, each.after) for each in moves),
+        basis=[sorted((move.topic, move.partition, move.before, move.after) for move in moves), planned.replaced],
         counts=counts,
-        notes=plan.notes,
+        notes=[*planned.notes, *plan.notes],
         details=table(("Topic", "#Partition", "On nodes now", "Then", "#Copied"), map(_planned_row, moves[:MOVES_MAX]))
         if moves
         else None,

@@ -15,6 +15,7 @@ from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import BOOTSTRAP_VARIABLES, DEFAULT_BOOTSTRAP, Json, NodeId, parse_settings
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say, show, show_json, show_rows, warn
+from millstream.broker.tools.cli.plans import DryRun, obtain_consent, show_dry_run
 from millstream.protocol import ApiKey
 
 if TYPE_CHECKING:
@@ -157,6 +158,7 @@ def unregister(
     accept_loss: Annotated[
         bool, typer.Option("--accept-loss", help="Remove the node even if it has the only replica of a partition.")
     ] = False,
+    dry_run: DryRun = False,
 ) -> None:
     """Remove the registration of a node that you have stopped permanently.
 
@@ -169,13 +171,12 @@ def unregister(
     from millstream.broker.operations.moves import plan_unregistration
 
     plan = plan_unregistration(client, node)
-    for loss in plan.losses:
-        if not (accept_loss or current_tool()):
-            raise ClientError(f"{loss}. To remove it anyway, add --accept-loss")
-        warn(loss)
+    if dry_run:
+        show_dry_run(plan)
+        return
+    obtain_consent(plan, yes=accept_loss or bool(current_tool()), option="--accept-loss")
     plan.apply(client)
     say(f"Node {node} was removed from the cluster.")
-    warn(*plan.notes)
 
 
 @app.command("start")

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Collection
-from contextlib import suppress
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager, suppress
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.reassignments import running_moves
-from millstream.broker.client.sizes import replica_sizes
 from millstream.broker.operations.move_throttles import MoveThrottle, end_throttle_of, owners_of, throttles
-from millstream.broker.operations.moves import POLL_S, full_sizes
+from millstream.broker.operations.plan import Report
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
-from millstream.broker.tools.cli.output import progress_bar, say
+from millstream.broker.tools.cli.output import progress_bar, say, warn
 from millstream.protocol import KafkaError, TopicPartition
 
 
@@ -37,27 +34,12 @@ def end_throttle(client: Client, moved: Collection[TopicPartition] = ()) -> None
             )
 
 
-def wait_for_moves(client: Client) -> None:
-    """Show the progress until no partition is moving."""
-    moving = running_moves(client)
-    targets = [(node, *key) for key, adding in moving.items() for node in adding]
-    sizes = replica_sizes(client) if moving else {}
-    full = full_sizes(sizes)
-    total = sum(full.get((topic, partition), 0) for _, topic, partition in targets)
-    known_missing: set[int] = set()
+@contextmanager
+def showing_progress(total_bytes: int) -> Iterator[Report]:
+    """For the time in which a command waits for moves."""
     try:
-        with progress_bar("Copying", total=total) as advance:
-            copied = 0
-            while moving:
-                missing = {node for adding in moving.values() for node in adding} - set(client.brokers())
-                for node in sorted(missing - known_missing):
-                    say(f"Node {node} is not available. Its partitions move when it is back.")
-                known_missing = missing
-                now = sum(sizes.get(target, 0) for target in targets)
-                advance(max(0, now - copied))
-                copied = max(copied, now)
-                time.sleep(POLL_S)
-                moving, sizes = running_moves(client), replica_sizes(client)
+        with progress_bar("Copying", total=total_bytes) as advance:
+            yield Report(say, warn, advance)
     except KeyboardInterrupt:
         say("The partitions keep moving. `millstream partitions progress` waits for them, and `cancel` stops them.")
         raise

@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Annotated
 
 import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.reassignments import fenced_brokers, running_moves
+from millstream.broker.client.reassignments import running_moves
+from millstream.broker.client.sizes import replica_sizes
 from millstream.broker.operations.elections import plan_election
 from millstream.broker.operations.moves import (
     available_nodes,
     cancel_moves,
+    full_sizes,
     hidden_partitions,
     moves_of,
     new_placement,
     plan_moves,
+    wait_for_moves,
 )
 from millstream.broker.operations.placement import Move, Placement
 from millstream.broker.text.printing import size_text
@@ -45,9 +48,9 @@ from millstream.broker.tools.cli.output import (
 )
 from millstream.broker.tools.cli.partitions import checks as partition_checks
 from millstream.broker.tools.cli.partitions import reassignments
-from millstream.broker.tools.cli.partitions.moves import end_throttle, new_throttle, wait_for_moves
+from millstream.broker.tools.cli.partitions.moves import end_throttle, showing_progress
 from millstream.broker.tools.cli.partitions.sizes import sizes
-from millstream.broker.tools.cli.plans import ask_at_terminal, say_effect
+from millstream.broker.tools.cli.plans import obtain_consent, say_effect
 
 app = typer.Typer(
     cls=KafkaGroup,
@@ -70,6 +73,8 @@ Partitions = Annotated[
 @app.command("balance")
 def balance(client: Client, execute: Execute = False, throttle: Throttle = None, as_json: Json = False) -> None:
     """Spread all partitions evenly over the nodes, for example after a node was added.
+
+    The replicas and leaders of each topic are spread, and then those of all topics together.
 
     Without --execute, only show what would move. Clients can use the partitions during the move.
 
@@ -103,21 +108,24 @@ def drain(
       millstream partitions drain 3 --execute
     """
     plan = new_placement(client)
-    available = client.brokers()
     leaving = plan.nodes_with(node)
-    if node not in available:
-        if not plan.partitions_on(leaving) and node not in fenced_brokers(client):
-            raise ClientError(f"there is no node {node}; the available nodes are: {', '.join(map(str, available))}")
+    plan.drain(node, client.brokers())
+    if node not in client.brokers():
         say(f"Node {node} is not available.")
     if others := leaving - {node}:
         say(f"Node {node} shares its machine with {' and '.join(map(str, sorted(others)))}, which are drained as well.")
     moves: list[Move] = []
     for _ in range(DRAIN_ROUNDS_MAX):
-        plan.drain(node, client.brokers())
         moves += _show_and_make(client, plan, wanted=execute, throttle=throttle, as_json=as_json)
         if not execute or not (plan := new_placement(client)).partitions_on(leaving):
             break
-        say(f"Node {node} has received {counted(len(plan.partitions_on(leaving)), 'partition')} meanwhile.")
+        plan.drain(node, client.brokers())
+        if not plan.changes():
+            raise ClientError(
+                f"node {node} still has {name_partitions(partition_names(plan.left_out))}, without a leader: start the "
+                "nodes that have the records, and drain it again"
+            )
+        say(f"Node {node} has received {counted(len(plan.changes()), 'partition')} meanwhile.")
     else:
         left = name_partitions(partition_names(plan.partitions_on(leaving)))
         raise ClientError(f"node {node} keeps getting new partitions, and still has {left}: drain it again")
@@ -169,15 +177,13 @@ def _show_and_make(
     moves = moves_of(client, plan)
     if not as_json:
         columns = {"topic": "TOPIC", "partition": "PARTITION", "before": "BEFORE", "after": "AFTER", "bytes": "BYTES"}
-        show_rows([asdict(move) for move in moves], columns=columns, as_json=False, empty="No partition has to move.")
-    planned, limit = plan_moves(client, moves), new_throttle()
-    ask_at_terminal(planned, yes=yes or not wanted)
+        empty = "No partition can move." if plan.left_out else "No partition has to move."
+        show_rows([asdict(move) for move in moves], columns=columns, as_json=False, empty=empty)
+    planned = replace(plan_moves(client, moves, throttle, plan.left_out), waits=True)
+    obtain_consent(planned, yes=yes or not wanted)
     if moves and wanted:
-        planned.apply(client, limit, throttle)
-        wait_for_moves(client)
-        limit.end(client)
-        planned.elect_leaders(client)
-        planned.check_arrival(client)
+        with showing_progress(sum(move.bytes or 0 for move in moves)) as report:
+            planned.apply(client, report)
     return moves
 
 
@@ -205,7 +211,9 @@ def progress(client: Client) -> None:
     moving = running_moves(client)
     if moving:
         say(f"{counted(len(moving), 'partition')} moving: {', '.join(partition_names(sorted(moving)))}.")
-    wait_for_moves(client)
+        sizes = full_sizes(replica_sizes(client))
+        with showing_progress(sum(sizes.get(key, 0) * len(adding) for key, adding in moving.items())) as report:
+            wait_for_moves(client, report)
     end_throttle(client)
     say("No partition is moving.")
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from typing import Annotated
 
 import typer
@@ -23,7 +24,7 @@ from millstream.broker.tools.cli.options import Throttle, Yes, parse_nodes
 from millstream.broker.tools.cli.output import partition_names, show, warn
 from millstream.broker.tools.cli.partitions.moves import end_throttle, new_throttle
 from millstream.broker.tools.cli.partitions.reassignment_files import read_replicas, replicas_as_json
-from millstream.broker.tools.cli.plans import ask_at_terminal
+from millstream.broker.tools.cli.plans import obtain_consent
 from millstream.protocol import TopicPartition
 
 PlanFile = Annotated[str, typer.Argument(metavar="PLAN.json", help="A file from `plan` or kafka-reassign-partitions.")]
@@ -85,14 +86,10 @@ def apply(
         raise ClientError(f"partition {_names(missing[:1])} does not exist")
     show("Current partition replica assignment", "", replicas_as_json(present), "")
     show("Save this to use as the --reassignment-json-file option during rollback")
-    moves = [
-        Move(*key, [node for node in present[key] if node not in moving.get(key, ())], after)
-        for key, after in wanted.items()
-    ]
-    planned, limit = plan_moves(client, moves), new_throttle()
-    if not limit.as_kafkas_tool:
-        ask_at_terminal(planned, yes=yes)
-    planned.apply(client, limit, throttle)
+    moves, limit = [Move(*key, present[key], after) for key, after in wanted.items()], new_throttle()
+    planned = replace(plan_moves(client, moves, throttle), throttle=limit)
+    obtain_consent(planned, yes=yes)
+    planned.apply(client)
     if throttle is not None:
         if limit.as_kafkas_tool:
             show(
