@@ -124,9 +124,14 @@ def describe_many_configs(
     return found
 
 
+def can_list_configured(client: Client) -> bool:
+    """Apache Kafka can from version 4.1 on."""
+    return client.any().api_versions.get(ApiKey.LIST_CONFIG_RESOURCES, (0, 0))[1] >= LIST_ANY_KIND_MIN_VERSION
+
+
 def list_configured(client: Client, kind: ResourceType) -> list[str]:
-    """The resources of this kind that have settings. Empty if the cluster cannot list them (before Kafka 4.1)."""
-    if client.any().api_versions.get(ApiKey.LIST_CONFIG_RESOURCES, (0, 0))[1] < LIST_ANY_KIND_MIN_VERSION:
+    """The resources of this kind that have settings. Empty if the cluster cannot list them."""
+    if not can_list_configured(client):
         return []
     return [name for _, name in list_config_resources(client, [kind])]
 

@@ -4,6 +4,7 @@ It works with any Kafka-compatible cluster, through `client/`. Nothing of this p
 
     yaml_tree  →  reader  →  description  →  applying  →  topics, subjects, first_records, mirrors, access
                                          →  pruning
+    exported_topics, exported_schemas  →  exporting  →  yaml_text
 """
 
 from millstream.broker.setup.applying import Target, apply_setup, plan_setup

@@ -37,6 +37,8 @@ class SetupError(ConfigError):
 
     def __init__(self, place: Place, sentence: str, *, code: ErrorCode | None = None) -> None:
         super().__init__(f"{place}: {sentence}", key=None)
+        self.place = place
+        self.sentence = sentence
         self.code = code
 
 
@@ -103,7 +105,10 @@ class Group:
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """A schema of the registry. `references` has the subject for each name that the text refers to."""
+    """A schema of the registry. `references` has the `key` of a schema, or a subject, for each name in the text.
+
+    If the file has several versions of the subject, `previous` is the key of the one before. `earlier_version` counts
+    them from 1, and is None for the latest."""
 
     place: Place
     name: str
@@ -111,6 +116,17 @@ class Subject:
     text: str
     compatibility: str | None
     references: Mapping[str, str]
+    previous: str | None = None
+    earlier_version: int | None = None
+
+    @property
+    def key(self) -> str:
+        """Its key in `Setup.schemas`."""
+        return schema_key(self.name, self.earlier_version)
+
+
+def schema_key(subject: str, earlier_version: int | None) -> str:
+    return subject if earlier_version is None else f"{subject}, version {earlier_version}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,7 +159,8 @@ class Mirror:
 
 @dataclass(frozen=True, slots=True)
 class Setup:
-    """Everything that a set-up asks for. `Setup()` asks for nothing. A subject comes after those that it refers to."""
+    """Everything that a set-up asks for. `Setup()` asks for nothing. A schema comes after those that it refers to,
+    and after its earlier versions."""
 
     topics: Mapping[str, Topic] = field(default_factory=dict)
     groups: Mapping[str, Group] = field(default_factory=dict)

@@ -29,8 +29,12 @@ def refuse(node: Node, mistake: str | None) -> None:
         raise _error(node, mistake)
 
 
+def looks_like_variable(text: str) -> bool:
+    return _VARIABLE.search(text) is not None
+
+
 def check_variables(node: Node) -> None:
-    if _VARIABLE.search(node.text()):
+    if looks_like_variable(node.text()):
         refuse(node, _NO_VARIABLES)
 
 

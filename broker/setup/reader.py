@@ -45,6 +45,7 @@ from millstream.broker.setup.description import (
     Subject,
     Topic,
     User,
+    schema_key,
     suggestion,
 )
 from millstream.broker.setup.likely_mistakes import check_acl, check_variables, refuse, with_checked_subjects
@@ -64,6 +65,7 @@ DEFAULT_ENTITY = "<default>"
 VARIABLE_SIMILARITY_MIN = 0.95
 
 _TOPIC_KEYS = ("partitions", "replicas", "settings", "records")
+_SCHEMA_KEYS = ("file", "schema", "type", "references")
 _SECTIONS = ("topics", "groups", "schemas", "users", "acls", "quotas", "mirrors")
 # The keys of a mirror that stand for one setting, like the options of `millstream mirrors create`.
 _MIRROR_KEYS = {
@@ -89,10 +91,16 @@ _OTHER_NAMES = {
     "target": "to",
 }
 _VARIABLE = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
-_RESOURCES = {"topics": Resource.TOPIC, "groups": Resource.GROUP, "transactional_ids": Resource.TRANSACTIONAL_ID}
+ACL_RESOURCES = {
+    "topics": Resource.TOPIC,
+    "groups": Resource.GROUP,
+    "transactional_ids": Resource.TRANSACTIONAL_ID,
+    "delegation_tokens": Resource.DELEGATION_TOKEN,
+    "users": Resource.USER,
+}
 _ROLES = {"producer": PRODUCER_OPERATIONS, "consumer": CONSUMER_OPERATIONS}
 _OPERATIONS = {word_of(each): each for each in Operation}
-_ENTITY_KEYS = dict(zip(("user", "client", "ip"), ENTITY_TYPES, strict=True))
+QUOTA_ENTITIES = dict(zip(("user", "client", "ip"), ENTITY_TYPES, strict=True))
 
 
 def read_setup(
@@ -101,7 +109,11 @@ def read_setup(
     """Read a set-up file and its schemas. `environment` has the passwords. Raises SetupError.
 
     Tests read it without its mirrors: the file can be that of production, and name the clusters of production."""
-    root = read_tree(os.fspath(path))
+    return setup_of(read_tree(os.fspath(path)), environment, with_mirrors=with_mirrors)
+
+
+def setup_of(root: Node, environment: Mapping[str, str], *, with_mirrors: bool = True) -> Setup:
+    """As `read_setup`, for a file that is parsed already."""
     # Ignore keys that begin with x-. As in compose files, they only hold YAML anchors.
     own = {key: node for key, node in root.entries().items() if not key.startswith("x-")}
     given = Node(root.place, root.name, own).fields(_SECTIONS)
@@ -219,37 +231,78 @@ def _records(node: Node) -> RecordsFile:
 
 
 def _subjects(section: Node) -> dict[str, Subject]:
-    subjects = {node.name: _subject(node) for node in _named(section)}
-    needed = {name: [each for each in one.references.values() if each in subjects] for name, one in subjects.items()}
+    subjects = {version.key: version for node in _named(section) for version in _versions(node, section)}
+    needed = {
+        key: [other for other in (subject.previous, *subject.references.values()) if other in subjects]
+        for key, subject in subjects.items()
+    }
     try:
-        return {name: subjects[name] for name in TopologicalSorter(needed).static_order()}
+        return {key: subjects[key] for key in TopologicalSorter(needed).static_order() if key is not None}
     except CycleError as error:
         names = error.args[1]
         raise SetupError(subjects[names[0]].place, f"the references form a circle: {', '.join(names)}") from None
 
 
-def _subject(node: Node) -> Subject:
-    keys = ("file", "type", "compatibility", "references")
-    given = {"file": node} if isinstance(node.value, str) else node.fields(keys)
-    if "file" not in given:
-        raise node.mistake(f"{node.name} needs a `file` with its schema")
-    path = _path(given["file"])
+def _versions(node: Node, section: Node) -> list[Subject]:
+    """The schemas of one subject, from the oldest to the latest."""
+    given = _schema_fields(node, (*_SCHEMA_KEYS, "compatibility", "earlier_versions"))
+    versions: list[Subject] = []
+    previous = None
+    for number, earlier in enumerate(_earlier_versions(node), 1):
+        version = _subject(replace(earlier, name=node.name), _schema_fields(earlier, _SCHEMA_KEYS), section)
+        versions.append(replace(version, previous=previous, earlier_version=number))
+        previous = versions[-1].key
+    return [*versions, replace(_subject(node, given, section), previous=previous)]
+
+
+def _earlier_versions(node: Node) -> list[Node]:
+    if isinstance(node.value, dict) and "earlier_versions" in node.value:
+        return node.value["earlier_versions"].items()
+    return []
+
+
+def _schema_fields(node: Node, keys: tuple[str, ...]) -> Mapping[str, Node]:
+    return {"file": node} if isinstance(node.value, str) else node.fields(keys)
+
+
+def _subject(node: Node, given: Mapping[str, Node], section: Node) -> Subject:
+    if ("file" in given) == ("schema" in given):
+        raise node.mistake(f"{node.name} needs a `file` with its schema, or its text as `schema`")
+    source = given["file" if "file" in given else "schema"]
+    path = _path(source) if "file" in given else "the schema"
     kind = given["type"].word(SCHEMA_TYPES) if "type" in given else None
     try:
-        request = schema_request(read_text_file(path).replace("\r\n", "\n"), path, kind)
+        text = read_text_file(path).replace("\r\n", "\n") if "file" in given else source.text()
+        request = schema_request(text, path, kind)
     except OSError as error:
-        raise given["file"].mistake(f"cannot read {path}: {error.strerror}") from None
+        raise source.mistake(f"cannot read {path}: {error.strerror}") from None
     except ValueError as error:
-        raise given["file"].mistake(f"{path} {error}") from None
+        raise source.mistake(f"{path} {error}") from None
     if "schemaType" not in request:
         raise node.mistake(f"{node.name} needs a `type`: {', '.join(SCHEMA_TYPES)}")
     level = given["compatibility"].word(LEVELS).upper() if "compatibility" in given else None
     referred = _named(given["references"]) if "references" in given else ()
-    references = {each.name: _name(each) for each in referred}
+    references = {reference.name: _reference(reference, section) for reference in referred}
     if request.keys() & {"metadata", "ruleSet"} or (request.get("references") and not references):
         advice = "List its `references` here. Register metadata and rules with `millstream schemas create`"
-        raise given["file"].mistake(f"{path} has more than a schema. {advice}")
+        raise source.mistake(f"{path} has more than a schema. {advice}")
     return Subject(node.place, node.name, request["schemaType"], request["schema"], level, references)
+
+
+def _reference(node: Node, section: Node) -> str:
+    """A subject stands for its latest version. `version` is a place among the subject's `earlier_versions`."""
+    if not isinstance(node.value, dict):
+        return _name(node)
+    given = node.fields(("subject", "version"))
+    if len(given) < 2:
+        raise node.mistake(f"{node.name} needs the name of a subject, or both `subject` and `version`")
+    subject, version = _name(given["subject"]), given["version"].text()
+    count = len(_earlier_versions(section.entries().get(subject, given["subject"])))
+    if version not in map(str, range(1, count + 1)):
+        raise given["version"].mistake(
+            f"{version} is not among the {count} `earlier_versions` of {subject} in this file"
+        )
+    return schema_key(subject, int(version))
 
 
 # --- mirrors -------------------------------------------------------------------------------------------------------
@@ -343,7 +396,7 @@ def _acls(section: Node) -> dict[Acl, Place]:
 
 
 def _acls_of_entry(node: Node) -> Iterator[Acl]:
-    given = node.fields(("allow", "deny", "operations", *_RESOURCES, "cluster", "pattern", "hosts"), _OTHER_NAMES)
+    given = node.fields(("allow", "deny", "operations", *ACL_RESOURCES, "cluster", "pattern", "hosts"), _OTHER_NAMES)
     if ("allow" in given) == ("deny" in given):
         raise node.mistake("an entry of acls needs either `allow` or `deny`, such as `allow: User:alice`")
     if "operations" not in given:
@@ -367,14 +420,14 @@ def _acls_of_entry(node: Node) -> Iterator[Acl]:
 def _resources(entry: Node, given: Mapping[str, Node]) -> list[tuple[Resource, str, Node]]:
     resources = [
         (resource, _name(each), each)
-        for key, resource in _RESOURCES.items()
+        for key, resource in ACL_RESOURCES.items()
         if key in given
         for each in given[key].one_or_more()
     ]
     if "cluster" in given and given["cluster"].word(("true", "false")) == "true":
         resources.append((Resource.CLUSTER, CLUSTER_NAME, given["cluster"]))
     if not resources:
-        raise entry.mistake(f"an entry of acls needs {', '.join(_RESOURCES)} or `cluster: true`")
+        raise entry.mistake("an entry of acls needs topics, groups, transactional_ids or `cluster: true`")
     return resources
 
 
@@ -398,10 +451,10 @@ def _quotas(section: Node) -> dict[Entity, Quota]:
     quotas: dict[Entity, Quota] = {}
     places: dict[Entity, Place] = {}
     for node in section.items():
-        given = node.fields((*_ENTITY_KEYS, *QuotaKey), _OTHER_NAMES)
-        names = {kind: given[key] for key, kind in _ENTITY_KEYS.items() if key in given}
+        given = node.fields((*QUOTA_ENTITIES, *QuotaKey), _OTHER_NAMES)
+        names = {kind: given[key] for key, kind in QUOTA_ENTITIES.items() if key in given}
         entity = _entity({kind: _name(each) for kind, each in names.items()})
-        values = {key: _rate(entry) for key, entry in given.items() if key not in _ENTITY_KEYS}
+        values = {key: _rate(entry) for key, entry in given.items() if key not in QUOTA_ENTITIES}
         if not entity or not values:
             raise node.mistake("an entry of quotas needs a user, client or ip, and a quota such as producer_byte_rate")
         if (first := places.setdefault(comparable(entity), node.place)) is not node.place:
@@ -427,6 +480,6 @@ def _check_entity(names: Mapping[str, Node]) -> None:
 
 def _rate(node: Node) -> float:
     text = node.text()
-    if not re.fullmatch(r"[0-9]+(\.[0-9]+)?([eE]\+?[0-9]+)?", text) or not 0 < float(text) < math.inf:
+    if not re.fullmatch(r"[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?", text) or not 0 < float(text) < math.inf:
         raise node.mistake(f"{node.name} must be a number above 0 without a unit, such as 1048576, not {text!r}")
     return float(text)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from typing import Any
 
@@ -42,8 +42,10 @@ class Subjects:
             )
         self._subjects = subjects
         self._registry = registry or EmptyRegistry()
-        # The id and version of each subject that is registered as the file has it.
+        # The id and version of each schema of the file that is registered, by its key.
         self._registered: dict[str, Mapping[str, Any]] = {}
+        # The subjects that had no version when their first step was planned.
+        self._new: set[str] = set()
 
     def plan(self, plan: Plan) -> None:
         for subject in self._subjects.values():
@@ -52,12 +54,18 @@ class Subjects:
                 continue
             self._check_text(subject)
             is_new = self._latest(subject.name) is None
+            if is_new:
+                self._new.add(subject.name)
             # Skip the compatibility check if the plan changes an existing subject's level, or a referenced schema is
             # not registered yet. The registry could not answer correctly.
             if (request := self._request(subject)) is not None and (is_new or not is_level_new):
                 self._check_compatibility(subject, request)
-            detail = subject.type.lower() if is_new else "new version"
-            change = Change("create" if is_new else "alter", "schema", subject.name, detail)
+            if is_new and subject.previous is None:
+                change = Change("create", "schema", subject.name, subject.type.lower())
+            elif subject.earlier_version is None:
+                change = Change("alter", "schema", subject.name, "new version")
+            else:
+                change = Change("alter", "schema", subject.name, f"earlier version {subject.earlier_version}")
             plan.add(change, partial(self._register, subject))
 
     def first_versions(self) -> set[str]:
@@ -109,11 +117,11 @@ class Subjects:
         return True
 
     def _find(self, subject: Subject) -> bool:
-        if subject.name not in self._registered and (request := self._request(subject)) is not None:
+        if subject.key not in self._registered and (request := self._request(subject)) is not None:
             found = self._ask(subject, "POST", f"/subjects/{quoted(subject.name)}", request)
             if found is not None and not self._is_namesake(subject, found):
-                self._registered[subject.name] = found
-        return subject.name in self._registered
+                self._registered[subject.key] = found
+        return subject.key in self._registered
 
     def _is_namesake(self, subject: Subject, found: Mapping[str, Any]) -> bool:
         """Whether a look-up has answered with a subject of another context, whose ids mean other schemas here."""
@@ -130,7 +138,8 @@ class Subjects:
             found = self._registered.get(referred) if referred in self._subjects else self._other(subject, referred)
             if found is None:
                 return None
-            references.append({"name": name, "subject": referred, "version": found["version"]})
+            referred_subject = self._subjects[referred].name if referred in self._subjects else referred
+            references.append({"name": name, "subject": referred_subject, "version": found["version"]})
         return {"schema": subject.text, "schemaType": subject.type, "references": references}
 
     def _other(self, subject: Subject, referred: str) -> Any:
@@ -157,13 +166,13 @@ class Subjects:
 
     def _referred_texts(self, subject: Subject) -> dict[str, str]:
         """The texts of direct and indirect references by name. Each one comes after those that it refers to."""
-        names = {subject.name}
+        names = {subject.key}
         for each in reversed(list(self._subjects.values())):
-            if each.name in names:
+            if each.key in names:
                 names.update(each.references.values())
         texts: dict[str, str] = {}
         for each in self._subjects.values():
-            for name, referred in each.references.items() if each.name in names else ():
+            for name, referred in each.references.items() if each.key in names else ():
                 if referred in self._subjects:
                     texts[name] = self._subjects[referred].text
                 else:
@@ -180,9 +189,29 @@ class Subjects:
             raise SetupError(subject.place, f"the registry refuses {subject.name}: {reason[:REASON_CHARACTERS_MAX]}")
 
     def _register(self, subject: Subject) -> None:
-        self._ask(subject, "POST", f"/subjects/{quoted(subject.name)}/versions", self._request(subject))
+        request = self._request(subject)
+        assert request is not None
+        is_history = subject.previous is not None and subject.name in self._new
+        with _as_mistake(subject):
+            is_exempt = is_history and find_conflict(self._registry, subject.name, request) is not None
+        with self._without_compatibility(subject) if is_exempt else nullcontext():
+            self._ask(subject, "POST", f"/subjects/{quoted(subject.name)}/versions", request)
         if not self._find(subject):
             raise ClientError(f"the schema registry accepted the schema of {subject.name}, but does not show it")
+
+    @contextmanager
+    def _without_compatibility(self, subject: Subject) -> Iterator[None]:
+        """A new subject gets its versions as the file has them, because they may be older than today's level."""
+        path = f"/config/{quoted(subject.name)}"
+        level = (self._ask(subject, "GET", path) or {}).get("compatibilityLevel")
+        self._ask(subject, "PUT", path, {"compatibility": "NONE"})
+        try:
+            yield
+        finally:
+            if level is None:
+                self._ask(subject, "DELETE", path)
+            else:
+                self._ask(subject, "PUT", path, {"compatibility": level})
 
     def _ask(self, subject: Subject, method: str, path: str, body: Any = None) -> Any:
         with _as_mistake(subject):

@@ -15,10 +15,10 @@ from typing import Any
 from millstream.broker.setup.description import AS_WRITTEN, Place, SetupError, suggestion
 from millstream.broker.text.files import TextFileError, read_text_file
 
-CHARACTERS_MAX = 1024 * 1024
+CHARACTERS_MAX = 16 * 1024 * 1024
 DEPTH_MAX = 16
 # The size limit of the tree with all aliases expanded. Each value counts as its characters plus `VALUE_SIZE`.
-EXPANDED_SIZE_MAX = 8 * CHARACTERS_MAX
+EXPANDED_SIZE_MAX = 4 * CHARACTERS_MAX
 VALUE_SIZE = 16
 
 _MERGE = "<<"
@@ -30,7 +30,7 @@ _CONTROL_CHARACTER = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ufffe\ufff
 _OTHER_SPACE = re.compile(r"(?:- *)?(?:[\w.][\w.-]*+: *)?([\xa0\u2000-\u200b\u202f\u3000\ufeff])")
 # Finds escapes of surrogates or numbers above U+10FFFF in quoted text, which PyYAML's pure Python parser does not
 # refuse.
-_NO_CHARACTER = re.compile(r'"[^"]*?\\(?:(?:u|U0000)[dD][89a-fA-F]|U(?!000|0010)[0-9a-fA-F]{8})')
+_NO_CHARACTER = re.compile(r'"[^"]*?(?<!\\)(?:\\\\)*\\(?:(?:u|U0000)[dD][89a-fA-F]|U(?!000|0010)[0-9a-fA-F]{8})')
 _TOO_DEEP = f"the file is nested more than {DEPTH_MAX} levels deep"
 _QUOTE_IT = "put the value in quotation marks"
 
@@ -114,9 +114,14 @@ def _hint(word: str, known: Collection[str]) -> str:
 
 def read_tree(path: str) -> Node:
     """Read a YAML file. Raises SetupError."""
+    return parse_tree(_read_text(path), path)
+
+
+def parse_tree(text: str, path: str) -> Node:
+    """Parse the text of the file `path`. Raises SetupError."""
     import yaml  # Imported late: KAFKA_CREATE_TOPICS does not need it.
 
-    lines = _read_lines(path)
+    lines = _checked_lines(text, path)
     # libyaml is faster, but PyYAML can be installed without it.
     loader = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
     try:
@@ -125,15 +130,18 @@ def read_tree(path: str) -> Node:
         raise _syntax_error(path, lines, error) from None
 
 
-def _read_lines(path: str) -> list[str]:
+def _read_text(path: str) -> str:
     try:
-        text = read_text_file(path).removesuffix("\x1a")  # old Windows tools end a file with Ctrl-Z
+        return read_text_file(path).removesuffix("\x1a")  # old Windows tools end a file with Ctrl-Z
     except OSError as error:
         # Name this case, because Docker creates a directory when the file that it should mount is missing.
         reason = "it is a directory" if os.path.isdir(path) else error.strerror
         raise SetupError(Place(path), f"cannot read the set-up file: {reason}") from None
     except TextFileError as error:
         raise SetupError(Place(path), f"the file {error}") from None
+
+
+def _checked_lines(text: str, path: str) -> list[str]:
     if len(text) > CHARACTERS_MAX:
         raise SetupError(Place(path), f"the file has more than {CHARACTERS_MAX:,} characters")
     lines = [line.rstrip(" \t") for line in _LINE_BREAK.split(text)]

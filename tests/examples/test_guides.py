@@ -42,6 +42,7 @@ def test_setup_guide_shows_the_real_output(tmp_path):
         (tmp_path / "setup.yaml").write_text(page.blocks("yaml")[0])
         page.run_through("apply")
         assert [record.value for record in cluster.records("orders")] == [b"one coffee"]
+        page.run_through("apply exported.yaml")
 
 
 def test_sites_guide_forwards_a_record_that_was_written_while_the_link_was_down(tmp_path):

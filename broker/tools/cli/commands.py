@@ -25,6 +25,7 @@ SUMMARIES: Mapping[str, str] = {
     "offsets": "Show the earliest and the end offset of partitions, or the offset at a given time.",
     "bench": "Measure the throughput and latency of a Kafka-compatible broker, and check for lost records.",
     "apply": "Create the topics, settings, schemas, mirrors, users and seed data of a set-up file.",
+    "export": "Print the topics, settings, schemas, users, ACLs, quotas and mirrors of a cluster as a set-up file.",
     "topics": "List, create, describe, alter, empty and delete topics.",
     "records": "Delete records up to an offset or a time, or erase a key.",
     "configs": "List, describe and alter the configuration of topics, brokers, groups and loggers.",
@@ -52,7 +53,7 @@ SUMMARIES: Mapping[str, str] = {
 # The panels of `millstream --help`. Scripts find the list by the word "Commands", so only the first title has it.
 TASKS: Mapping[str, Sequence[str]] = {
     "Commands for every day": ("serve", "produce", "consume", "topics", "groups", "schemas", "offsets", "configs"),
-    "Develop and test": ("cluster", "apply", "bench", "faults"),
+    "Develop and test": ("cluster", "apply", "export", "bench", "faults"),
     "Control access": ("users", "acls", "quotas"),
     "Operate a cluster": (
         "health",
@@ -82,6 +83,7 @@ _ELSEWHERE = {
     "mirrors": "cli.mirrors.mirrors.app",
     "storage": "cli.data_directory.storage.app",
     "apply": "cli.admin.apply.apply",
+    "export": "cli.admin.export.export",
     "clients": "cli.admin.clients.clients",
     "bench": "bench.cli.bench",
     "config": "cli.admin.configs.example_app",

@@ -223,7 +223,7 @@ def test_size_nesting_and_aliases_have_limits(read):
     many = ",".join(f"a{n}" for n in range(400))
     principals = many.replace("a", "User:")
 
-    assert "more than 1,048,576 characters" in mistake(read, "#" * 2**20 + "\n")
+    assert "larger than 16 MiB" in mistake(read, "#" * 2**24 + "\n")
     assert "nested more than 16 levels" in mistake(read, "topics: " + "[" * 100_000)
     assert "with its aliases" in mistake(read, aliases)
     assert "more than 100,000 ACLs" in mistake(

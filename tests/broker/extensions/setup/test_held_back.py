@@ -77,7 +77,7 @@ def test_health_fails_until_held_back_partitions_are_added(node, file, capfd):
     code, text = health(node, capfd)
 
     assert code == 1 and "customers-0 (--partitions 2)" in text
-    assert command(node, "topics alter customers --partitions 2") == 0
+    assert command(node, "topics alter customers --partitions 2 --yes") == 0
     assert health(node, capfd)[0] == 0
 
 

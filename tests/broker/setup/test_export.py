@@ -1,0 +1,237 @@
+"""`millstream export`: its file changes nothing in its own cluster, and gives an empty one the same export."""
+
+import json
+import re
+from contextlib import contextmanager
+from pathlib import Path
+from random import Random
+
+import pytest
+import yaml
+from support.exhaustive import mostly_exhaustive
+from support.mirrors import connected
+from support.processes.ports import free_ports
+from support.thread_node import ThreadNode
+
+from millstream.broker.client.acls import EVERYTHING, create_acls, describe_entries
+from millstream.broker.client.configs import Alterations, alter_configs
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.quotas import alter_quotas, describe_quotas
+from millstream.broker.client.registry import RegistryClient, quoted
+from millstream.broker.client.users import Credential, alter_user, describe_users
+from millstream.broker.security import CLUSTER_NAME, SCRAM_MECHANISMS, Acl, AclEffect, Operation, PatternType, Resource
+from millstream.broker.setup import exported_topics
+from millstream.broker.setup.yaml_text import yaml_text
+from millstream.broker.setup.yaml_tree import parse_tree
+from millstream.broker.tools.cli.app import run
+from millstream.protocol.config_numbers import ResourceType
+
+AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+NAMES = [
+    "alice",
+    "no",
+    "010",
+    "null",
+    "a-b",
+    "a.b",
+    "${HOME}",
+    "*",
+    "jobs-*",
+    "x, y",
+    "Zoë 東",
+    "a: b #c",
+    " d",
+    "e\nf",
+]
+TOPIC_SETTINGS = {
+    "retention.ms": ["-1", "86400000"],
+    "cleanup.policy": ["compact", "compact,delete"],
+    "min.cleanable.dirty.ratio": ["0.0005", "0.5"],
+    "unclean.leader.election.enable": ["false"],
+    "leader.replication.throttled.replicas": ["", "*", "0:1"],
+}
+
+
+@contextmanager
+def full_node(directory):
+    [port] = free_ports(1)
+    settings = {"schema.registry.enable": "true", "schema.registry.port": str(port)}
+    with ThreadNode(directory, AUTHORIZER | settings | {"super.users": "User:ANONYMOUS;User:root"}) as node:
+        alter_user(node.client, "root", set=[Credential(mechanism, 4096, "secret") for mechanism in SCRAM_MECHANISMS])
+        node.registry = f"http://root:secret@127.0.0.1:{port}"
+        yield node
+
+
+@pytest.fixture
+def export(capfd):
+    def call(node, *options, code=0):
+        capfd.readouterr()
+        exit_code = run(["export", "-b", node.bootstrap, *options])
+        output = capfd.readouterr()
+        assert exit_code == code, output
+        return output
+
+    return call
+
+
+def draw_cluster(node, random):
+    client = node.client
+    for name in random.sample(["orders", "no", "010", "null", "1e3", "-", "a.b"], 4):
+        settings = {key: random.choice(TOPIC_SETTINGS[key]) for key in random.sample(sorted(TOPIC_SETTINGS), 2)}
+        node.create(name, partitions=random.randint(1, 3), configs=settings)
+    for name in random.sample(NAMES, 3):
+        change = Alterations(set={"share.delivery.count.limit": str(random.randint(2, 9))})
+        alter_configs(client, ResourceType.GROUP, name, change, validate_only=False)
+    for name in {"a-b", "a.b", *random.sample(NAMES, 2)}:
+        mechanisms = random.sample(sorted(SCRAM_MECHANISMS), random.randint(1, 2))
+        alter_user(client, name, set=[Credential(mechanism, 4096, "secret") for mechanism in mechanisms])
+    create_acls(client, [draw_acl(random) for _ in range(60)])
+    for kinds in (["user"], ["user"], ["client-id"], ["user", "client-id"]):
+        entity = frozenset((kind, random.choice([*NAMES, None, "User:bob"])) for kind in kinds)
+        alter_quotas(client, entity, {"producer_byte_rate": 1e15, "request_percentage": random.choice([0.5, 1e-5, 20])})
+    alter_quotas(client, frozenset({("ip", "127.0.0.2")}), {"connection_creation_rate": 9})
+    draw_schemas(RegistryClient(node.registry, timeout_s=60, tls=None), random)
+
+
+def draw_acl(random):
+    resource, pattern = random.choice(list(Resource)), random.choice([PatternType.LITERAL, PatternType.PREFIXED])
+    name = random.choice(NAMES)
+    if resource is Resource.CLUSTER:
+        name, pattern = CLUSTER_NAME, PatternType.LITERAL
+    principal = random.choice(["User:", "Group:"]) + random.choice(NAMES)
+    host = random.choice(["*", "127.0.0.2", "::1", "0.0.0.0", "host.invalid"])
+    return Acl(resource, pattern, name, principal, host, random.choice(list(Operation)), random.choice(list(AclEffect)))
+
+
+def draw_schemas(registry, random):
+    """The versions of `price` are incompatible, one of them is deleted, and `order` refers to any other."""
+
+    def register(subject, schema, **more):
+        registry.ask("POST", f"/subjects/{quoted(subject)}/versions", {"schema": schema, **more})
+
+    def record(name, kind, doc=""):
+        return json.dumps({"type": "record", "name": name, "doc": doc, "fields": [{"name": "it", "type": kind}]})
+
+    registry.ask("PUT", "/config/price", {"compatibility": "NONE"})
+    for kind in ("int", "string", "boolean", "double"):
+        register("price", record("Price", kind, random.choice([*NAMES, "\U0001f600"])))
+    deleted, referred = random.sample([1, 2, 3, 4], 2)
+    registry.ask("DELETE", f"/subjects/price/versions/{deleted}")
+    registry.ask(*random.choice([("DELETE", "/config/price"), ("PUT", "/config/price", {"compatibility": "FULL"})]))
+    register("order", record("Order", "Price"), references=[{"name": "Price", "subject": "price", "version": referred}])
+    register("a/b c", '{\n  "type": "object", \n  "title": "\\ud83d\\ude00"\n}', schemaType="JSON")
+    register(":.other:p", 'syntax = "proto3";\nmessage P {\n  string name = 1;\n}\n', schemaType="PROTOBUF")
+
+
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(6)))
+def test_export_changes_nothing_in_its_cluster_and_gives_an_empty_one_the_same(
+    tmp_path, export, apply, monkeypatch, seed
+):
+    with full_node(tmp_path / "first") as first, full_node(tmp_path / "second") as second:
+        draw_cluster(first, Random(seed))
+        mirror = "{to: '127.0.0.1:%d', schema_registry: '', topics: unsent, settings: {sasl.password: hunter2}}"
+        apply(first, f"topics: {{unsent: }}\nmirrors: {{up: {mirror % free_ports(1)[0]}}}")
+        exported = export(first, "-r", first.registry)
+        variables = re.findall(r"password: \$\{(\w+)\}", exported.out)
+        for name in variables:
+            monkeypatch.setenv(name, "hunter2" if name.startswith("MIRROR") else "secret")
+
+        unchanged = apply(first, exported.out, "-r", first.registry, "--dry-run")
+        apply(second, exported.out, "-r", second.registry)
+
+        assert unchanged.out == ""
+        assert export(second, "-r", second.registry) == exported
+        assert "secret" not in exported.out and "hunter2" not in exported.out
+        assert len(set(variables)) == len(describe_users(first.client)) + 1
+        assert set(describe_entries(second.client, EVERYTHING)) == set(describe_entries(first.client, EVERYTHING))
+        assert describe_quotas(second.client) == describe_quotas(first.client)
+        assert describe_users(second.client) == describe_users(first.client)
+
+
+@pytest.mark.parametrize(
+    "text", [*NAMES, "", "a \nb", "\n a\n\n", '"\\ud83d"', "\xa0a\n\xa0b", "\x1b[2J", "~", "\t", "a\r"]
+)
+def test_every_text_is_read_back_as_it_was_written(text):
+    written = yaml_text({"list": [{"key": text}], "a.b": text})
+
+    entries = parse_tree(written, "export").entries()
+
+    assert entries["list"].items()[0].entries()["key"].text() == entries["a.b"].text() == text
+
+
+def test_file_has_only_own_settings_and_no_topic_that_a_service_creates(tmp_path, export):
+    with ThreadNode(tmp_path / "source") as source, ThreadNode(tmp_path / "node") as node:
+        assert export(node) == ("topics: {}\n", "")
+        source.create("copied")
+        node.create("orders", "A", partitions=2, configs={"retention.ms": "-1"})
+        node.commit("orders", node.begin("orders", "B"))
+        assert run(["mirrors", "create", "east", "--from", source.bootstrap, "-b", node.bootstrap]) == 0
+
+        exported = yaml.safe_load(export(node).out)
+
+    assert exported["topics"] == {"orders": {"partitions": 2, "replicas": 1, "settings": {"retention.ms": -1}}}
+    assert (list(exported), exported["mirrors"]["east"]["from"]) == (["topics", "mirrors"], source.bootstrap)
+
+
+def test_schemas_need_the_address_of_the_registry_once_there_are_some(tmp_path, export):
+    with full_node(tmp_path) as node:
+        export(node)
+        registry = RegistryClient(node.registry, timeout_s=60, tls=None)
+        registry.ask("POST", "/subjects/id/versions", {"schema": '"int"', "metadata": {"properties": {"a": "b"}}})
+
+        unnamed, with_metadata = export(node, code=1), export(node, "-r", node.registry, code=1)
+
+        assert (unnamed.out, with_metadata.out) == ("", "")
+        assert "--schema-registry URL" in unnamed.err and "--without schemas" in with_metadata.err
+        assert "schemas" not in export(node, "--without", "schemas").out
+
+
+def acl(effect, operation, resource, name, pattern=PatternType.LITERAL):
+    return Acl(resource, pattern, name, "User:*", "*", operation, effect)
+
+
+@pytest.mark.parametrize(
+    ("denied", "section"),
+    [
+        ((Operation.DESCRIBE, Resource.TOPIC, "pay", PatternType.PREFIXED), "topics"),
+        ((Operation.DESCRIBE_CONFIGS, Resource.TOPIC, "payments"), "topics"),
+        ((Operation.DESCRIBE_CONFIGS, Resource.GROUP, "billing"), "groups"),
+    ],
+)
+def test_what_the_user_may_not_read_is_an_error(tmp_path, export, apply, denied, section):
+    with ThreadNode(tmp_path, AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}) as node:
+        apply(node, "topics: {orders: , payments: }\ngroups: {billing: {settings: {share.delivery.count.limit: 3}}}")
+        create_acls(node.client, [acl(AclEffect.ALLOW, Operation.ALL, *denied[1:])])
+        create_acls(node.client, [acl(AclEffect.DENY, Operation.READ, *denied[1:])])
+        assert "payments" in export(node).out
+        create_acls(node.client, [acl(AclEffect.DENY, *denied)])
+
+        refused = export(node, code=1)
+
+        assert refused.out == "" and f"--without {section}" in refused.err
+        assert "acls:" in export(node, "--without", section).out
+
+
+def test_hidden_topics_are_noticed_on_a_broker_that_cannot_list_them(tmp_path, monkeypatch):
+    monkeypatch.setattr("millstream.broker.client.configs.LIST_ANY_KIND_MIN_VERSION", 99)
+    settings = AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}
+    with ThreadNode(tmp_path, settings) as node, connected(node.bootstrap) as client:
+        node.create("payments")
+        create_acls(client, [acl(AclEffect.ALLOW, Operation.ALL, Resource.TOPIC, "pay", PatternType.PREFIXED)])
+        assert list(exported_topics.exported_topics(client, [])) == ["payments"]
+        create_acls(client, [acl(AclEffect.DENY, Operation.DESCRIBE, Resource.TOPIC, "pay", PatternType.PREFIXED)])
+
+        with pytest.raises(ClientError, match="may be hidden"):
+            exported_topics.exported_topics(client, [])
+
+
+def test_version_that_is_added_to_an_existing_subject_must_be_compatible(tmp_path, apply):
+    with full_node(tmp_path) as node:
+        apply(node, """schemas: {id: {type: avro, schema: '"int"'}}""", "-r", node.registry)
+        Path("id.avsc").write_text('"int"')
+        text = """schemas: {id: {type: avro, schema: '"%s"', earlier_versions: [id.avsc]}}"""
+
+        refused = apply(node, text % "string", "-r", node.registry, code=2)
+
+        assert "the registry refuses id" in refused.err
+        assert apply(node, text % "long", "-r", node.registry).out == "alter schema id: new version\n"
