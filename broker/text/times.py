@@ -16,7 +16,7 @@ _ISO_8601 = re.compile(
 )
 # The zones in which the console shows times, such as UTC and GMT+5:30.
 _NAMED_ZONE = re.compile(r" (?:UTC|GMT([-+])(\d\d?)(:\d\d)?)$", re.ASCII)
-_EPOCH = datetime.datetime.fromtimestamp(0, datetime.UTC)
+EPOCH = datetime.datetime.fromtimestamp(0, datetime.UTC)
 # Numbers that probably count seconds: from 1973 to 5138. As milliseconds, they would be before March 1973.
 _PROBABLY_SECONDS = range(10**8, 10**11)
 # From here on, a number probably counts microseconds. It is the year 5138 in milliseconds, and 1973 in microseconds.
@@ -37,6 +37,15 @@ def check_milliseconds(time_ms: int) -> int:
 
 
 def iso_milliseconds(text: str) -> int:
+    """Like `iso_time`, for the timestamp of a record."""
+    moment = iso_time(text)
+    # Negative timestamps have another meaning: -1 is the end of a partition.
+    if moment < EPOCH:
+        raise ValueError("is before 1970")
+    return round(moment.timestamp() * 1000)
+
+
+def iso_time(text: str) -> datetime.datetime:
     """Parse an ISO 8601 time. The default time zone is UTC."""
     match = _ISO_8601.fullmatch(_NAMED_ZONE.sub(_as_offset, text.strip()))
     try:
@@ -46,12 +55,7 @@ def iso_milliseconds(text: str) -> int:
         moment = datetime.datetime.fromisoformat(f"{day}T{time}{zone.upper()}" if time else day)
     except ValueError:
         raise ValueError("is not in the format ISO 8601") from None
-    if moment.tzinfo is None:
-        moment = moment.replace(tzinfo=datetime.UTC)
-    # Negative timestamps have another meaning: -1 is the end of a partition.
-    if moment < _EPOCH:
-        raise ValueError("is before 1970")
-    return round(moment.timestamp() * 1000)
+    return moment if moment.tzinfo else moment.replace(tzinfo=datetime.UTC)
 
 
 def _as_offset(zone: re.Match[str]) -> str:

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from typing import Any
 
 Header = tuple[str, bytes | None]
 # A record without its value and headers: (offset, timestamp, key, whether the value is not null, position of the offset
@@ -53,6 +54,10 @@ class RecordColumns:
     def of(cls, records: Iterable[Record]) -> RecordColumns:
         rows = [(each.offset, each.timestamp, each.key, each.value, each.headers) for each in records]
         return cls(*map(list, zip(*rows, strict=True)))
+
+    def at(self, indexes: Sequence[int]) -> RecordColumns:
+        columns: list[list[Any]] = [self.offsets, self.timestamps, self.keys, self.values, self.headers]
+        return RecordColumns(*[[column[index] for index in indexes] for column in columns])
 
     def __len__(self) -> int:
         return len(self.offsets)

@@ -27,18 +27,36 @@ from millstream.broker.schemas.avro.encoding import (
     is_duration,
 )
 from millstream.broker.schemas.avro.schema import AvroType
+from millstream.broker.schemas.values.comparisons import Nanoseconds, TimeAsText
 
 
 class AvroReader:
     def __init__(self, schema: AvroType, *, avro_json: bool = False) -> None:
         self._schema = schema
         self._avro_json = avro_json
-        self._stored = parse_schema(_StoredForm().of(schema))
+        form = _StoredForm()
+        self._stored = parse_schema(form.of(schema))
+        self._has_unions = form.has_unions
 
     def read(self, data: bytes) -> tuple[str, str | None]:
         """The value as JSON. If it names branches of unions, also the value without these names.
 
         Raises ValueError and RecursionError."""
+        stored = self._read_stored(data)
+        if self._avro_json:
+            return json.dumps(_as_avro_json(self._schema, stored), ensure_ascii=False, separators=(",", ":")), None
+        named: list[AvroType] = []
+        text = json.dumps(_shown(self._schema, stored, named), ensure_ascii=False)
+        return text, json.dumps(_shown(self._schema, stored, None)) if named else None
+
+    def documents(self, data: bytes) -> list[object]:
+        """Like `read`, but as objects, and first without the names. Times keep their stored numbers there."""
+        stored = self._read_stored(data)
+        named: list[AvroType] = []
+        with_names = _shown(self._schema, stored, named) if self._has_unions else None
+        return [_shown(self._schema, stored, None), *([with_names] if named else [])]
+
+    def _read_stored(self, data: bytes) -> Any:
         stream = BytesIO(data)
         try:
             stored = schemaless_reader(stream, self._stored, None)
@@ -48,17 +66,14 @@ class AvroReader:
             raise ValueError("are cut off, or were not written with it") from None
         if stream.read(1):
             raise ValueError("have more bytes than it describes")
-        if self._avro_json:
-            return json.dumps(_as_avro_json(self._schema, stored), ensure_ascii=False, separators=(",", ":")), None
-        named: list[AvroType] = []
-        text = json.dumps(_shown(self._schema, stored, named), ensure_ascii=False)
-        return text, json.dumps(_shown(self._schema, stored, None)) if named else None
+        return stored
 
 
 class _StoredForm:
     """Writes the schema for fastavro. Types get new names, because fastavro resolves namespaces differently."""
 
     def __init__(self) -> None:
+        self.has_unions = False
         self._names: dict[AvroType, str] = {}
         self._new_names = (f"T{number}" for number in count())
 
@@ -66,6 +81,7 @@ class _StoredForm:
         if schema in self._names:
             return self._names[schema]
         if schema.kind == "union":
+            self.has_unions = True
             return [
                 {"type": "record", "name": next(self._new_names), "fields": [{"name": f"_{at}", "type": self.of(each)}]}
                 for at, each in enumerate(schema.branches)
@@ -92,7 +108,9 @@ def _shown(schema: AvroType, stored: Any, named: list[AvroType] | None) -> Any:
         case "string" | "null" | "boolean":
             return stored
         case "int" | "long":
-            return _time(schema, stored) if schema.properties else stored
+            if not schema.properties:
+                return stored
+            return _typed_time(schema, stored) if named is None else _time(schema, stored)
         case "float" | "double":
             return stored if math.isfinite(stored) else json.dumps(stored)
         case "record" | "error":
@@ -148,6 +166,16 @@ def _time(schema: AvroType, number: int) -> int | str:
         with suppress(ValueError, OverflowError):
             return str(read(number, None, None).isoformat())
     return number
+
+
+def _typed_time(schema: AvroType, number: int) -> int | str:
+    """Like `_time`, but a search can compare the result both with a time and with the stored number."""
+    if isinstance(shown := _time(schema, number), str):
+        text = TimeAsText(shown)
+        text.number = number
+        return text
+    is_timestamp = schema.properties.get("logicalType") in ("timestamp-nanos", "local-timestamp-nanos")
+    return Nanoseconds(number) if is_timestamp and schema.kind == "long" else number
 
 
 def _bytes(schema: AvroType, data: bytes) -> str | dict[str, int] | dict[str, str]:

@@ -1,164 +1,135 @@
-"""Conditions on the fields of a value, such as `total>50 && status!=paid`.
+"""Compares the value of a field with a bound, such as the 50 in `total>50`.
 
-| comparison | is true if the field |
-|---|---|
-| `customer.id`, `items[0].name` | exists. `items[].name` is that of any element |
-| `=`, `!=`, `<`, `<=`, `>`, `>=` | compares so with the number, text or JSON after the sign |
-| `~` | has a part that matches the regular expression |
+The bound alone chooses the comparison. A field that cannot be read as its kind fulfils none, not even `!=`, like the
+result of SQL's TRY_CAST. docs/reference/searches.md has the rules for users.
 
-A text that is a number is compared as a number, because Avro's decimals and Protobuf's 64-bit integers are decoded to
-text. Other texts are compared by character, which also orders dates. Double quotes make the wanted value a text.
-
-Fields are found in JSON, and in values that a schema decodes. A path can leave out the names of the branches of unions.
+| bound | a field is read as | from |
+|---|---|---|
+| `50`, `-1.5e3` | an exact number | a number, a text that is one, or the stored number of an Avro time |
+| `2026-01-31T12:00:00Z` | a time, to the nanosecond | a text in ISO 8601, or an Avro timestamp in nanoseconds |
+| `null`, `[1, 2]`, `{"a": 1}` | JSON, only for `=` and `!=` | any value. Null is only compared with null |
+| `paid`, `"50"`, all after `~` | a text | a text, or the JSON of another value than null |
 """
 
 from __future__ import annotations
 
+import datetime
 import json
 import operator
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from decimal import Decimal
-from typing import Any
+from functools import partial
+from typing import Any, NamedTuple
 
-import msgspec
-
-from millstream.broker.schemas.values.decoding import Schemas
 from millstream.broker.schemas.values.expressions import Expression
-from millstream.broker.schemas.values.field_paths import Step, parse_path, values_at
-from millstream.broker.schemas.values.framing import framed
-from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.records import Record
+from millstream.broker.schemas.values.field_paths import QUOTED, unquoted
+from millstream.broker.text.times import EPOCH, iso_time
 
-_QUOTED = re.compile(r'"(?:[^"\\]|\\.)*+"', re.DOTALL)
-# The groups are the path, the sign, the wanted value, and the `&&` if another comparison follows.
-_COMPARISON = re.compile(rf"(.*?)(?:(!=|<=|>=|==?|<|>|~)\s*+({_QUOTED.pattern}\s*+|.*?))?(&&|\Z)", re.DOTALL)
-# What people know from other query languages, in a path, in a wanted value, and in a regular expression.
-_WRONG_PATH = re.compile(r"""^[(!'"]|\|\||\[(?!\d{0,9}\])|(?i:^not\s|\s(?:and|or|not|is|in|like|contains)(?:\s|$))""")
-_WRONG_EXPRESSION = re.compile(r"^'.*'$|\|\||\s(?:AND|OR|and(?=\s\S+[=<>~])|or(?=\s\S+[=<>~]))\s")
-_WRONG_VALUE = re.compile(
-    rf'{_WRONG_EXPRESSION.pattern}|^["=<>~“„‘]|(?:^[\w.-]*+\s*+[&|,;]|\s)[\w$@][\w$@.\[\]-]*+\s*+(?:!=|[=<>~])'
-)
-_WRONG_BOUND = re.compile(r"^$|[<>]|^-?\d+,\d")
-_SYNTAX = 'Write total>50 && status="paid": only && joins comparisons, and only double quotes enclose a text'
-_NUMBER_AS_TEXT = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:E-[0-9]{1,9})?")
-_BOUND = re.compile(r"[+-]?[0-9]*\.?[0-9]+(?:[eE][+-]?[0-9]{1,9})?")
-_ORDERS: dict[str, Callable[[Any, Any], bool]] = {
-    "<": operator.lt,
-    "<=": operator.le,
-    ">": operator.gt,
-    ">=": operator.ge,
+_QUOTED = re.compile(QUOTED, re.DOTALL)
+_NUMBER = re.compile(r"\s*+[+-]?(?:(?:\d++\.?\d*+|\.\d++)(?:[eE][+-]?\d{1,9})?|Infinity)\s*+", re.ASCII)
+# A day without hyphens would also be a number. The group has the digits that `datetime` drops.
+_TIME = re.compile(r"\s*+\d{4}-\d\d-\d\d(?:[^.,]*+[.,]\d{6}(\d{1,3}))?", re.ASCII)
+_USUAL_TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,6})?(?:Z|[-+]\d\d:\d\d)", re.ASCII)
+# As texts, these would be ordered wrongly: 2026-1-31, 31.01.2026, and the -5m and @1769860800000 of `--from`.
+_LIKE_TIME = re.compile(r"\d{4}[-/]\d\d?[-/]\d|\d\d?[./]\d\d?[./]\d{4}|-\d+[a-z]+$|@\d+$", re.ASCII)
+_EQUALITIES = ("=", "==", "!=")
+# For each sign, the operator that takes the bound first.
+_MIRRORED: dict[str, Callable[[Any, Any], bool]] = {
+    "=": operator.eq,
+    "==": operator.eq,
+    "!=": operator.ne,
+    "<": operator.gt,
+    "<=": operator.ge,
+    ">": operator.lt,
+    ">=": operator.le,
 }
-_DECODER = msgspec.json.Decoder(float_hook=Decimal)
-_NOT_JSON = (ValueError, ArithmeticError, msgspec.DecodeError, RecursionError)
+
+# A time, and the nanoseconds after its last microsecond.
+Time = tuple[datetime.datetime, int]
 
 
-@dataclass(frozen=True, slots=True)
-class Comparison:
-    """`steps` is the path of the field, and can lead to several values. One of them has to match."""
+class TimeAsText(str):
+    """A date or time of Avro, with the `number` that is stored for it."""
 
-    steps: list[Step]
-    matches: Callable[[object], bool]
-
-
-def parse_comparisons(text: str) -> list[Comparison]:
-    """Call it on a worker thread. Raises KafkaError if the text is no condition."""
-    comparisons = []
-    for found in _COMPARISON.finditer(text):
-        path, sign, wanted = [(each or "").strip() for each in found.group(1, 2, 3)]
-        if not (path or sign) or _WRONG_PATH.search(path) or _is_wrong(sign, wanted):
-            part = found[0].removesuffix("&&").strip() or "&&"
-            raise KafkaError(ErrorCode.INVALID_REQUEST, f"the condition is not understood at: {part}. {_SYNTAX}")
-        comparisons.append(Comparison(parse_path(path), _matcher(sign, wanted)))
-        if not found[4]:
-            break
-    return comparisons
+    __slots__ = ("number",)
+    number: int
 
 
-def with_fields(records: Iterable[Record], wanted: list[Comparison], schemas: Schemas) -> list[Record]:
-    """The records for whose values all comparisons are true."""
-    names = [step.encode() for each in wanted for step in each.steps if isinstance(step, str)]
-    found = []
-    for record in records:
-        value = record.value
-        named = framed(value, record.headers, "value")
-        decoder = None if named is None else schemas.get(named.schema)
-        try:
-            if named is not None and decoder is not None:
-                reading = decoder.read(named.payload)
-                documents = [_document(text) for text in (reading.unnamed, reading.text) if text is not None]
-            # To save time, parse a value only if it contains the field names, or a backslash that could escape them.
-            elif value is not None and (b"\\" in value or all(name in value for name in names)):
-                documents = [_document(value.decode())]
-            else:
-                continue
-        except _NOT_JSON:
-            continue
-        if all(any(map(each.matches, values_at(documents, each.steps))) for each in wanted):
-            found.append(record)
-    return found
+class Nanoseconds(int):
+    """A timestamp of Avro that is shown as its number."""
+
+    __slots__ = ()
 
 
-def _document(text: str) -> object:
-    try:
-        return _DECODER.decode(text)
-    except msgspec.DecodeError:
-        # Slower, but it accepts NaN and half of a surrogate pair.
-        return json.loads(text, parse_float=Decimal, parse_constant=str)
+class Comparison(NamedTuple):
+    """`read` converts the value of a field to the `kind` of the bound, or returns None. `test` gets its result."""
+
+    kind: str
+    read: Callable[[Any], Any]
+    test: Callable[[Any], bool]
 
 
-def _is_wrong(sign: str, wanted: str) -> bool:
-    if _QUOTED.fullmatch(wanted):
-        return False
-    wrong = _WRONG_EXPRESSION if sign == "~" else _WRONG_VALUE
-    return bool(wrong.search(wanted) or (sign in _ORDERS and _WRONG_BOUND.search(wanted)))
+EXISTS = Comparison("a value", lambda value: True, bool)
 
 
-def _matcher(sign: str, wanted: str) -> Callable[[object], bool]:
-    text = wanted[1:-1] if _QUOTED.fullmatch(wanted) else wanted
+def comparison_of(sign: str, bound: str) -> Comparison:
+    """Without a `sign`, every value fulfils it. Raises ValueError, or KafkaError for a regular expression."""
+    is_quoted = _QUOTED.fullmatch(bound) is not None
     if not sign:
-        return lambda value: True
+        return EXISTS
     if sign == "~":
-        return _has_part(Expression(text))
-    as_json: object = text
-    with suppress(*_NOT_JSON):
-        # This also decodes the escapes of a text, which the user may have copied from a JSON message.
-        as_json = _DECODER.decode(wanted)
-    if sign in _ORDERS:
-        bound = Decimal(wanted) if _BOUND.fullmatch(wanted) else None
-        return _ordered(_ORDERS[sign], bound, as_json if isinstance(as_json, str) else text)
-    number = None if isinstance(as_json, str) else _number(as_json)
-
-    def is_equal(value: object) -> bool:
-        if number is not None:
-            return _number(value) == number or value == text
-        # In Python, 1 equals True, but a search for `true` must not find it.
-        return value == text or (value == as_json and isinstance(value, bool) is isinstance(as_json, bool))
-
-    return (lambda value: not is_equal(value)) if sign == "!=" else is_equal
+        return Comparison("a text", _as_text, Expression(bound[1:-1] if is_quoted else bound).is_in)
+    text, compare, is_order = unquoted(bound) if is_quoted else bound, _MIRRORED[sign], sign not in _EQUALITIES
+    # SQL needs quotes around a time, and the order of its characters is of no use.
+    if (is_order or not is_quoted) and (time := _as_time(text)) is not None:
+        return Comparison("a time", _as_time, partial(compare, time))
+    if not is_quoted:
+        if (number := _as_number(text)) is not None:
+            return Comparison("a number", _as_number, partial(compare, number))
+        if is_order and _LIKE_TIME.match(text):
+            raise ValueError("Write a time as 2026-01-31 or 2026-01-31T12:00:00+01:00, and a text in double quotes")
+        if not is_order and (text == "null" or text.startswith(("[", "{"))):
+            with suppress(ValueError, ArithmeticError, RecursionError):
+                is_equal = partial(_equals_json, json.loads(text, parse_float=Decimal))
+                return Comparison("a value other than null", is_equal, partial(compare, True))
+    return Comparison("a text", _as_text, partial(compare, text))
 
 
-def _number(value: object) -> int | Decimal | None:
-    if isinstance(value, str):
-        return Decimal(value) if _NUMBER_AS_TEXT.fullmatch(value) else None
-    return value if isinstance(value, int | Decimal) and not isinstance(value, bool) else None
+def _as_number(value: Any) -> int | Decimal | None:
+    kind = type(value)
+    if kind is int or kind is Decimal or kind is Nanoseconds:
+        return value  # type: ignore[no-any-return]
+    if kind is str:
+        return Decimal(value) if _NUMBER.fullmatch(value) else None
+    if kind is float:  # of Avro or Protobuf. It counts with the digits that are printed
+        return Decimal(repr(value))
+    return value.number if kind is TimeAsText else None
 
 
-def _ordered(compare: Callable[[Any, Any], bool], bound: Decimal | None, text: str) -> Callable[[object], bool]:
-    def matches(value: object) -> bool:
-        if bound is not None and (number := _number(value)) is not None:
-            return compare(number, bound)
-        return isinstance(value, str) and compare(value, text)
+def _as_time(value: object) -> Time | None:
+    if isinstance(value, Nanoseconds):
+        return EPOCH + datetime.timedelta(microseconds=value // 1000), value % 1000
+    if not isinstance(value, str):
+        return None
+    try:
+        if _USUAL_TIME.fullmatch(value):  # fast path
+            return datetime.datetime.fromisoformat(value), 0
+        if (digits := _TIME.match(value)) is None:
+            return None
+        return iso_time(value), int(digits[1].ljust(3, "0")) if digits[1] else 0
+    except ValueError:
+        return None
 
-    return matches
+
+def _as_text(value: object) -> str | None:
+    if isinstance(value, str) or value is None:
+        return value
+    if isinstance(value, list | dict):
+        return json.dumps(value, ensure_ascii=False, separators=(",", ":"), default=float)
+    return str(value).lower()  # JSON's `true`, and the `e` of an exponent
 
 
-def _has_part(expression: Expression) -> Callable[[object], bool]:
-    def matches(value: object) -> bool:
-        if isinstance(value, int | Decimal):
-            value = str(value).lower()  # JSON's `true`, and the `e` of an exponent
-        return isinstance(value, str) and expression.is_in(value)
-
-    return matches
+def _equals_json(bound: object, value: object) -> bool | None:
+    return None if value is None and bound is not None else value == bound

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import NamedTuple
+from decimal import Decimal
+from typing import NamedTuple, TypeVar
 
 import msgspec
 
@@ -29,6 +30,9 @@ REASONS_MAX = 100
 # The Python modules that must be installed to decode values, by schema type.
 DECODED_WITH = {"AVRO": ("fastavro",), "PROTOBUF": ("google.protobuf",)}
 _SCHEMA_NAME = re.compile(r"schema \d+|schema [0-9a-f-]{36}")
+_parse_usual = msgspec.json.Decoder(float_hook=Decimal).decode
+
+T = TypeVar("T")
 
 
 class Reading(NamedTuple):
@@ -43,8 +47,11 @@ class Reading(NamedTuple):
     loss: str | None = None
 
 
-# Decodes one payload. Raises ValueError, whose message never quotes the payload.
-Decode = Callable[[bytes], Reading]
+class _Functions(NamedTuple):
+    """The methods of `Decoder` for one schema. They raise ValueError, whose message never quotes the payload."""
+
+    read: Callable[[bytes], Reading]
+    documents: Callable[[bytes], Sequence[object]]
 
 
 class Decoder:
@@ -56,19 +63,29 @@ class Decoder:
         self.schema = schema
         self._avro_json = avro_json
         self.problem: str | None = None
-        self._decode: Decode | None = None
+        self._functions: _Functions | None = None
 
     def read(self, payload: bytes) -> Reading:
         """Decode one value. Raises ValueError, whose message is written to follow "Values are not decoded: "."""
-        if self._decode is None and self.problem is None:
+        return self._run(self._loaded().read, payload)
+
+    def documents(self, payload: bytes) -> Sequence[object]:
+        """Like `read`, but as objects for a search. A second one has the names of Avro's union branches."""
+        return self._run(self._loaded().documents, payload)
+
+    def _loaded(self) -> _Functions:
+        if self._functions is None and self.problem is None:
             try:
-                self._decode = _decoder_of(self.schema, avro_json=self._avro_json)
+                self._functions = _functions_of(self.schema, avro_json=self._avro_json)
             except Exception as error:  # noqa: BLE001  the packages have many kinds of errors for schemas
                 self.problem = f"the schema {self.schema.id} cannot be used: {error}"
-        if self._decode is None:
+        if self._functions is None:
             raise ValueError(self.problem)
+        return self._functions
+
+    def _run(self, function: Callable[[bytes], T], payload: bytes) -> T:
         try:
-            return self._decode(payload)
+            return function(payload)
         except RecursionError:
             raise ValueError(f"they have the schema {self.schema.id}, but are nested too deeply") from None
         except ValueError as error:
@@ -187,10 +204,19 @@ class Reasons:
         return True
 
 
-def _decoder_of(schema: ValueSchema, *, avro_json: bool) -> Decode:
+def parse_document(data: bytes) -> object:
+    """Parse JSON for a search, with exact numbers. Raises ValueError, ArithmeticError and RecursionError."""
+    try:
+        return _parse_usual(data)
+    except msgspec.DecodeError:
+        # Slower, but it accepts NaN, half of a surrogate pair, a byte order mark and UTF-16.
+        return json.loads(data, parse_float=Decimal, parse_constant=str)
+
+
+def _functions_of(schema: ValueSchema, *, avro_json: bool) -> _Functions:
     require_packages(schema.type, DECODED_WITH)
     if schema.type == "JSON":
-        return _read_json
+        return _Functions(_read_json, lambda payload: [parse_document(payload)])
     if schema.type == "PROTOBUF":
         from millstream.broker.schemas.protobuf.values import INCOMPLETE, TYPE, ProtobufValues
 
@@ -204,15 +230,22 @@ def _decoder_of(schema: ValueSchema, *, avro_json: bool) -> Decode:
             typed = {TYPE: marks[TYPE], **value} if TYPE in marks else value
             return Reading(_indented(marks | value), json.dumps(typed), loss)
 
-        return read_message
+        def message_documents(payload: bytes) -> list[object]:
+            value, marks = messages.read(payload)
+            return [marks | value if marks else value]
+
+        return _Functions(read_message, message_documents)
     from millstream.broker.schemas.avro.decoding import AvroReader
     from millstream.broker.schemas.avro.schema import parse_avro
 
     root = parse_avro(schema.text, schema.references.values(), is_new=False, normalize=False).root
     reader = AvroReader(root, avro_json=avro_json)
-    if root.kind == "bytes":  # Confluent's serializers leave out Avro's length
-        return lambda payload: Reading(*reader.read(encode_varint(len(payload)) + payload))
-    return lambda payload: Reading(*reader.read(payload))
+
+    def whole(payload: bytes) -> bytes:
+        """For the schema "bytes", Confluent's serializers leave out Avro's length."""
+        return encode_varint(len(payload)) + payload if root.kind == "bytes" else payload
+
+    return _Functions(lambda data: Reading(*reader.read(whole(data))), lambda data: reader.documents(whole(data)))
 
 
 def _indented(value: object) -> str:

@@ -27,10 +27,14 @@ def chosen_fields(record: Record, paths: Sequence[str], schemas: Schemas) -> dic
         documents = [read_exactly(text) for text in texts if text is not None]
     except (ValueError, RecursionError):
         return None
-    return {path: _text(values_at(documents, parse_path(path))) for path in paths}
+    return {path: _text(documents, path) for path in paths}
 
 
-def _text(values: list[object]) -> str | None:
+def _text(documents: list[object], path: str) -> str | None:
+    try:
+        values = values_at(documents, parse_path(path))
+    except ValueError:
+        return None
     if not values:
         return None
     text = ", ".join([each if isinstance(each, str) else write_exactly(each) for each in values[:CHARACTERS_MAX]])

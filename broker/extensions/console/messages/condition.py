@@ -4,7 +4,7 @@
 |---|---|
 | anywhere, key, value, headers | that part contains the text; A to Z in any case |
 | regex | its key, value or headers have a part that matches this regular expression |
-| field | its value fulfils this condition: see `comparisons.py` |
+| field | it fulfils this condition: see `schemas/values/conditions.py` |
 
 Keys and values are searched as the list shows them: decoded with their schema, or as numbers. Text and regular
 expressions also match without the escapes of JSON. A text also matches hexadecimal digits, and JSON with other white
@@ -21,17 +21,18 @@ from enum import StrEnum
 
 from millstream.broker.extensions.console.messages.contents import DECODING, Format, read_content
 from millstream.broker.extensions.console.messages.json_escapes import readings
-from millstream.broker.schemas.values.comparisons import parse_comparisons, with_fields
+from millstream.broker.schemas.values.conditions import parse_condition
 from millstream.broker.schemas.values.decoding import Schemas, decode
 from millstream.broker.schemas.values.exact_key import ExactKey
 from millstream.broker.schemas.values.expressions import Expression
+from millstream.broker.schemas.values.field_search import Decoding, Tally, matching_rows
 from millstream.broker.schemas.values.framing import SIDES, Side, framed
 from millstream.broker.text.number_types import NumberType
 from millstream.protocol.errors import KafkaError
-from millstream.protocol.records import Record
+from millstream.protocol.records import Record, RecordColumns
 
 # A part of a text that a person may have meant as a comparison: a path without spaces, a sign, and a value.
-_LIKE_COMPARISON = re.compile(r"(?i)(?:^|&&|\|\||\s(?:and|or)\s)[\s(]*+[\w$@][\w$@.\[\]-]*+\s*+(?:!=|[=<>~]).")
+_LIKE_COMPARISON = re.compile(r"(?i)(?:^|&&|\|\||\s(?:and|or)\s)[\s(]*+[\w$@][\w$@./\[\]-]*+\s*+(?:!=|[=<>~]).")
 _HEXADECIMAL = re.compile(r"[0-9a-fA-F]{2}(?: [0-9a-fA-F]{2})*")
 _PART_OF_JSON = re.compile(r'"\s?:|[{}\[\],]')
 _WHITE_SPACE = b" \t\r\n"
@@ -75,7 +76,7 @@ class Condition:
         if self.text and self.format in DECODING:
             sides.update(_SEARCHED_SIDES.get(self.place, SIDES))
         if self.compares_fields:
-            sides.add("value")
+            sides.update(SIDES if "@key" in self.text else ["value"])
         if self.key is not None:
             sides.add("key")
         return tuple(sides - {"key"} if self.key_type else sides)
@@ -88,40 +89,49 @@ class Condition:
 
     def check(self) -> list[str]:
         """Notes for the user. Call it on a worker thread. Raises KafkaError if the text cannot be searched for."""
-        self.selector({})
+        self.selector({}, Tally())
         try:
             if self.compares_fields:
-                parse_comparisons(self.text)
+                parse_condition(self.text)
         except KafkaError as error:  # the place is ANYWHERE, so it may be meant as a text, such as a line of a log
             return [f"This was only searched as a text: {error.message}."]
         return []
 
-    def selector(self, schemas: Schemas) -> Selector:
-        """Return a function that filters records by this condition.
+    def notes(self, tally: Tally) -> list[str]:
+        """What the user must know about a finished search. Without any JSON, a text was not meant as a condition."""
+        if self.place is not Place.FIELD and not tally.fields:
+            return []
+        return tally.notes_about_unsearched() + tally.notes_about_fields()
+
+    def selector(self, schemas: Schemas, tally: Tally) -> Selector:
+        """Return a function that filters records by this condition, and adds to `tally`.
 
         Call this method and the function on a worker thread. Both raise KafkaError if the condition is invalid, or if a
         regular expression takes too long."""
-        by_text = self._by_text(schemas) if self.text else list
+        by_text = self._by_text(schemas, tally) if self.text else list
         if (key := self.key) is None:
             return by_text
         known = {name: decoder.schema for name, decoder in schemas.items() if decoder is not None}
         return lambda records: by_text(key.select(records, known.get if known else None))
 
-    def _by_text(self, schemas: Schemas) -> Selector:
+    def _by_text(self, schemas: Schemas, tally: Tally) -> Selector:
         if self.place is Place.FIELD:
-            return self._by_fields(schemas)
+            return self._by_fields(schemas, tally)
         if self.place is Place.REGEX:
             expression = Expression(self.text)
             return self._with_part(schemas, lambda part: expression.is_in(part.decode("utf-8", "replace")))
         by_text = self._with_part(schemas, self._contains_text())
         if self.compares_fields:
             with suppress(KafkaError):  # `check` reports it
-                return _either(by_text, self._by_fields(schemas))
+                return _either(by_text, self._by_fields(schemas, tally))
         return by_text
 
-    def _by_fields(self, schemas: Schemas) -> Selector:
-        comparisons = parse_comparisons(self.text)
-        return lambda records: with_fields(records, comparisons, schemas)
+    def _by_fields(self, schemas: Schemas, tally: Tally) -> Selector:
+        condition = parse_condition(self.text)
+        decoding = Decoding(schemas.get, {"key": self.key_type, "value": self.value_type})
+        return lambda records: [
+            records[row] for row in matching_rows(condition, RecordColumns.of(records), decoding, tally)
+        ]
 
     def _contains_text(self) -> Callable[[bytes], bool]:
         wanted = self.text.encode("utf-8", "surrogateescape").lower()

@@ -12,6 +12,7 @@ from millstream.broker.event_loop.background import in_interruptible_worker
 from millstream.broker.extensions.console.messages.condition import Condition, Selector
 from millstream.broker.operations.time_range import TimeRange
 from millstream.broker.schemas.values.decoding import SchemaCache, Schemas, UnansweredSchemas
+from millstream.broker.schemas.values.field_search import Tally
 from millstream.broker.schemas.values.framing import SchemaUse, schema_names
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.fetch import AbortedTransaction
@@ -83,6 +84,7 @@ class Part:
     found: list[FoundRecord] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     schema_ids: set[SchemaUse] = field(default_factory=set)
+    tally: Tally = field(default_factory=Tally)
     examined: int = 0
     markers: int = 0
     first_ms: int | None = None
@@ -93,6 +95,7 @@ class Search:
     """Finds the wanted records in the fetched batches of one topic. It loads the schemas that this needs."""
 
     def __init__(self, topic: str, selection: Selection, cache: SchemaCache) -> None:
+        self.tally = Tally()
         self._topic = topic
         self._selection = selection
         self._cache = cache
@@ -116,6 +119,7 @@ class Search:
                 part.notes.append("the schema registry does not answer, so messages with a schema were not searched.")
             elif self._selection is not used:
                 continue
+            self.tally.add(part.tally)
             return part
 
     async def load(self, names: Set[SchemaUse]) -> bool:
@@ -141,7 +145,7 @@ def find_records(
     Raises KafkaError if the condition is invalid, or if a regular expression takes too long."""
     data = fetched.data
     part = Part(end, first, len(data))
-    select = None if selection.condition is None else selection.condition.selector(selection.schemas)
+    select = None if selection.condition is None else selection.condition.selector(selection.schemas, part.tally)
     aborted = AbortedRecords(fetched.aborted or ())
     for position, _ in complete_batches(data):
         is_full = part.size_bytes - len(data) + part.examined * RECORD_OBJECT_BYTES > PART_BYTES_MAX

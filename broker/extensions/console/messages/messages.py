@@ -387,7 +387,9 @@ class _Reading:
         notes = [content.note for each in messages for content in (each.key, each.value) if content.note]
         if query.exact_key is not None and not shown:
             notes += query.exact_key.problems
-        if self._search.has_undecoded_values:
+        about_fields = [] if query.condition is None else query.condition.notes(self._search.tally)
+        notes += about_fields
+        if self._search.has_undecoded_values and not about_fields:
             notes.append("Some values seem to have a schema that cannot be used, so only their bytes were searched.")
         return Messages(
             messages=messages,

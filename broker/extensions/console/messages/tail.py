@@ -160,7 +160,9 @@ class _Follower:
         await self._read(client, await self._skip(client, ends, news), news, bytes_max)
         if client.notes:
             return f"Following, but messages can be late. {' '.join(client.notes)}"
-        return "Following. Earlier messages are still being read." if news.is_behind else FOLLOWING
+        if news.is_behind:
+            return "Following. Earlier messages are still being read."
+        return " ".join([FOLLOWING, *(query.condition.notes(self._search.tally) if query.condition else ())])
 
     async def _skip(self, client: TopicClient, ends: dict[int, int], news: _News) -> dict[int, int]:
         """Move past the messages that are gone or too many. Returns the end offsets of the partitions to read."""

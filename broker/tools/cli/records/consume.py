@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from enum import StrEnum
 from typing import Annotated
 
@@ -12,6 +12,7 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.operations.time_range import TimeRange
 from millstream.broker.record_files.templates import no_schema
+from millstream.broker.schemas.values.framing import Side
 from millstream.broker.text.number_types import NumberType
 from millstream.broker.text.printing import unescaped
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
@@ -72,7 +73,7 @@ def consume_topic(
         typer.Option(
             "--where",
             metavar="CONDITION",
-            help="Print only the records whose values fulfil this, such as 'total>50 && status!=paid'.",
+            help="Print only the records whose fields fulfil this, such as 'total>50 && status!=paid'.",
         ),
     ] = None,
     max_messages: Annotated[
@@ -147,7 +148,9 @@ def consume_topic(
     are positions in the log, because a group must not skip records.
 
     --where compares the fields of JSON values, and with --schema-registry those of values with a schema. The signs are
-    =, !=, <, <=, >, >=, and ~ for a regular expression. A path can be customer.id or items[0].name.
+    =, !=, <, <=, >, >=, and ~ for a regular expression. A path can be customer.id, items[0].name, @key or
+    @headers.NAME. What follows the sign chooses the comparison: a number, an ISO 8601 time, or else a text. && and ||
+    join comparisons.
 
     --key searches all partitions, from --from on. With --key-type, it is a number. With --schema-registry, it also
     finds keys that have a schema: type them as they are printed.
@@ -180,7 +183,8 @@ def consume_topic(
     if (key is not None or where is not None) and group is not None:
         option = "--where" if key is None else "--key"
         raise typer.BadParameter("with --group, the group would skip all other records", param_hint=option)
-    searches = list(_searches(client, key, key_type, where, properties, schema_registry))
+    number_types: dict[Side, NumberType | None] = {"key": key_type, "value": value_type}
+    searches = list(_searches(client, key, where, number_types, properties, schema_registry, follows=follow))
     has_positions = has_time_positions or group is not None or current_tool() is not None
     times = TimeRange() if has_positions else TimeRange(start_time_ms(start), until_ms)
     # An export has only one form, so that `produce --format json` needs no guess.
@@ -190,7 +194,7 @@ def consume_topic(
         kind,
         unescaped(key_separator),
         properties=properties,
-        decode=with_numbers(decode, {"key": key_type, "value": value_type}),
+        decode=with_numbers(decode, number_types),
         for_terminal=sys.stdout.isatty(),
         style=KCAT_STYLE if shows_null else KAFKA_STYLE if like_kafka else OWN_STYLE,
     )
@@ -204,17 +208,20 @@ def consume_topic(
 def _searches(
     client: Client,
     key: str | None,
-    key_type: NumberType | None,
     where: str | None,
+    number_types: Mapping[Side, NumberType | None],
     properties: Properties,
     schema_registry: str | None,
+    *,
+    follows: bool,
 ) -> Iterator[Search]:
     """They are imported late, because they load the code for schemas."""
     if key is not None:
         from millstream.broker.tools.cli.records.key_search import KeySearch
 
-        yield KeySearch(client, key, key_type or number_type_of(properties.peek("key.deserializer")), schema_registry)
+        key_type = number_types["key"] or number_type_of(properties.peek("key.deserializer"))
+        yield KeySearch(client, key, key_type, schema_registry)
     if where is not None:
         from millstream.broker.tools.cli.records.field_search import FieldSearch
 
-        yield FieldSearch(client, where, schema_registry)
+        yield FieldSearch(client, where, schema_registry, number_types, follows=follows)

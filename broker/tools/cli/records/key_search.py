@@ -46,6 +46,9 @@ class KeySearch:
         assert self._ask is not None
         return result_of(find_used(self._ask, topic, use))
 
+    def explain_gaps(self) -> None:
+        """Every key is compared."""
+
     def explain_empty_result(self) -> None:
         advice, problems = "", dict.fromkeys(each for key in self._keys.values() for each in key.problems)
         if self._can_have_schema and not problems:

@@ -38,6 +38,8 @@ if TYPE_CHECKING:
 class Search(Protocol):
     def select(self, topic: str, records: RecordColumns, /) -> RecordColumns: ...
 
+    def explain_gaps(self) -> None: ...
+
     def explain_empty_result(self) -> None: ...
 
 
@@ -158,7 +160,8 @@ class Output:
             progress.is_wanted = self._times.may_be_in
         # No progress bar if the records are printed to the terminal, or if there is no end.
         total = None if sys.stdout.isatty() else progress.remaining()
-        with progress_bar("Consuming", total=total) if total else nullcontext(_no_progress) as advance:
+        bar = progress_bar("Consuming", total=total) if total else nullcontext(_no_progress)
+        with self._explaining_gaps(), bar as advance:
             for (topic, partition), records in batches:
                 advance(len(records))
                 found = records
@@ -183,6 +186,15 @@ class Output:
                     progress.block_records_max = min(self.count, BLOCK_BYTES * len(taken) // (len(lines) + 1) + 1)
         if self._searches and not self.count:
             self._searches[-1].explain_empty_result()
+
+    @contextmanager
+    def _explaining_gaps(self) -> Iterator[None]:
+        """Also after Ctrl-C, which is the normal end of --follow."""
+        try:
+            yield
+        finally:
+            for search in self._searches:
+                search.explain_gaps()
 
 
 def _no_progress(size: int) -> None:

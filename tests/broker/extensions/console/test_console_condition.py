@@ -10,6 +10,7 @@ import pytest
 
 from millstream.broker.extensions.console.messages.condition import Condition, Place
 from millstream.broker.schemas.values.decoding import Decoder
+from millstream.broker.schemas.values.field_search import Tally
 from millstream.broker.schemas.values.framing import SchemaUse
 from millstream.broker.schemas.values.schemas import ValueSchema
 from millstream.protocol.errors import KafkaError
@@ -23,7 +24,7 @@ ORDER = (
 
 def finds(text: str, place: Place, *, value: bytes | None = ORDER) -> bool:
     record = Record(0, 0, b"order-7", value, [("Trace", b"\xff\x00abc")])
-    return bool(Condition(text, place).selector({})([record]))
+    return bool(Condition(text, place).selector({}, Tally())([record]))
 
 
 @pytest.mark.parametrize(
@@ -73,7 +74,7 @@ def test_search_finds_text_and_fields(text: str, place: Place) -> None:
         ("paid=true && customer.id=4", Place.FIELD),
         ("missing!=1", Place.FIELD),
         ("customer.name~^d", Place.FIELD),
-        ("items~pen", Place.FIELD),
+        ("items~^pen", Place.FIELD),
         ("^ORDER", Place.REGEX),
     ],
 )
@@ -112,8 +113,8 @@ def test_escapes_are_also_read_in_keys_and_headers() -> None:
     escaped = json.dumps("Zoë").encode()
     records = [Record(0, 0, escaped, None, []), Record(1, 0, None, None, [("who", escaped)])]
 
-    assert Condition("Zoë", Place.KEY).selector({})(records) == records[:1]
-    assert Condition("Zoë", Place.HEADERS).selector({})(records) == records[1:]
+    assert Condition("Zoë", Place.KEY).selector({}, Tally())(records) == records[:1]
+    assert Condition("Zoë", Place.HEADERS).selector({}, Tally())(records) == records[1:]
 
 
 def test_escaped_backslash_begins_no_escape() -> None:
@@ -140,7 +141,7 @@ def test_fields_are_found_in_values_that_a_schema_decodes() -> None:
     unknown, malformed = b"\0\0\0\0\1\3", b"\0\0\0\0\7"
     records = [Record(0, 0, None, value, []) for value in [*values, unknown, malformed, None]]
 
-    found = Condition("id=3", Place.FIELD).selector(schemas)(records)
+    found = Condition("id=3", Place.FIELD).selector(schemas, Tally())(records)
 
     assert [record.value for record in found] == [values[3]]
 
@@ -162,29 +163,31 @@ def test_decimals_are_compared_as_numbers(value, text, is_found):
         ("0.1", "n>=0.1", "n>0.1"),
         ("9007199254740993", "n>9007199254740992", "n=9007199254740992"),
         ("1.000000000000000001", "n>1", "n=1"),
-        ('"01234"', "n=01234", "n=1234"),
+        ('"01234"', "n=1234", 'n="1234"'),
         ('"1.10"', 'n="1.10"', 'n="1.1"'),
-        ('"2026-02-01"', "n>2026", "n>2027"),
+        ('"2026-02-01"', 'n>"2026"', "n>2026"),
     ],
 )
-def test_numbers_are_exact_and_other_texts_stay_texts(value, true, false):
+def test_numbers_are_exact_and_quotes_make_a_text(value, true, false):
     assert [finds(text, Place.FIELD, value=f'{{"n": {value}}}'.encode()) for text in (true, false)] == [True, False]
 
 
 @pytest.mark.parametrize(
     "text",
     [
-        *[f"a=1{joint}b=2" for joint in (" || ", "||", " AND ", " and ", " OR ", " & ", "&", ", ", ",", "; ", " ")],
-        *["a='x'", "a=“x”", 'a="x', 'a="x" or "y"', "a=x OR y", "a~x || b=2", "a~'x'", "paid and total>5", "(a=1)"],
+        *[f"a=1{joint}b=2" for joint in (" & ", "|", "&", ", ", ",", "; ", " ")],
+        *["a='x'", "a=“x”", 'a="x', 'a="x" or "y"', "a=x OR y", "a=x || y", "a~'x'", "(a=1", "(a=1))", "()"],
+        *["a=x or y", "a=1 and b", "a>x and b"],
+        *["at>2026-02-30", "at>31.01.2026", "at>-5m", "not (a=1)", "@headers=1", "a..b", "(" * 999, "a." * 999 + "a"],
         *["a===1", "a<>1", "a=>1", "a>", "1<a<5", "a>9,5", "a=1 &&", "a[x]=1", "!a", "a in (1, 2)", "a is null"],
     ],
 )
 def test_condition_that_cannot_be_parsed_is_refused(text):
-    with pytest.raises(KafkaError, match=r"not understood at: .* only && joins"):
+    with pytest.raises(KafkaError, match="not understood at: "):
         Condition(text, Place.FIELD).check()
 
 
-@pytest.mark.parametrize("text", ["a=1 || b=2", "a=1 AND b=2", "a='x'", "(a=1 || b=2)", "paid AND total>5"])
+@pytest.mark.parametrize("text", ["a=1 & b=2", "a='x'", "(a=1 || b=2"])
 def test_wrong_condition_without_a_place_is_searched_as_text_and_says_so(text):
     assert "only searched as a text" in Condition(text).check()[0]
     assert finds(text, Place.ANYWHERE, value=f"log: {text}".encode())
@@ -200,6 +203,10 @@ def test_wrong_condition_without_a_place_is_searched_as_text_and_says_so(text):
         ("code", '"a && b || c=1"', "a && b || c=1"),
         ("size", '5"', '5"'),
         ("empty", "", ""),
+        ("price (EUR)", ":)", ":)"),
+        ("state", "OR", "OR"),
+        ("title", '"Trick or Treat"', "Trick or Treat"),
+        ("file", "2026-01-31-a", "2026-01-31-a"),
         ("list", "[1.5, 2]", [1.5, 2]),
         ("none", "null", None),
     ],
@@ -233,7 +240,7 @@ def test_wrong_expression_is_refused_with_the_reason(text: str, reason: str, pla
 @pytest.mark.exhaustive
 def test_expression_that_needs_hours_ends_soon_while_other_threads_run() -> None:
     slow = Condition("^(a|a)*$", Place.REGEX)
-    select = slow.selector({})
+    select = slow.selector({}, Tally())
     records = [Record(0, 0, None, b"a" * 99 + b"!", [])]
     result: list[str] = []
 

@@ -165,9 +165,9 @@ def test_search_and_its_download_use_decoded_values_and_one_key(node, console, t
 def test_wrong_condition_is_refused_also_in_an_empty_topic(node, console, topic, page):
     node.create(topic)
 
-    status, reason = console.refusal(f"/topics/{topic}{page}?find_in=field&find=a%3D1+OR+b%3D2")
+    status, reason = console.refusal(f"/topics/{topic}{page}?find_in=field&find=a%3D1+%26+b%3D2")
 
-    assert (status, "not understood at: a=1 OR b=2" in reason) == (400, True)
+    assert (status, "not understood at: a=1 & b=2" in reason) == (400, True)
 
 
 def test_download_begins_at_an_offset_or_a_time_and_is_a_page_only_with_a_count(node, console, topic):

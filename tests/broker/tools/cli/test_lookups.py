@@ -444,7 +444,13 @@ def test_condition_finds_the_same_records_in_the_command_and_the_console(node, c
     assert len(found) == 2
     assert {json.loads(line)["offset"] for line in printed.splitlines()} == {each["offset"] for each in found}
     assert (without_registry.out, "--schema-registry" in without_registry.err) == (orders[3] + "\n", True)
-    assert "only && joins" in command("consume paid --where", "a=1 || b=2", code=2).err
+    assert "4 values could not be searched" in without_registry.err
+    for note in (
+        command("consume paid -r", registry, "--where", "totl>50 || status=new").err,
+        *console.view("/topics/paid?find=totl%3E50")["notes"],
+    ):
+        assert note.strip() == "No searched record has the field totl."
+    assert "not understood" in command("consume paid --where", "a=1 & b=2", code=2).err
     assert "would skip" in command("consume paid -g paid --where", condition, code=2).err
 
 
