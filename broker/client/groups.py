@@ -17,6 +17,7 @@ from millstream.broker.client.group_members import (
     members_of,
     subscribed_topics,
 )
+from millstream.broker.client.lags import lag_between
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
 from millstream.broker.wire.group_history import HISTORY_TAG, Recent, history_in
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
@@ -80,19 +81,19 @@ class PartitionLag:
 
     @property
     def lag(self) -> int | None:
-        return None if self.committed is None or self.end is None else max(0, self.end - self.committed)
+        return None if self.committed is None or self.end is None else lag_between(self.committed, self.end)
 
 
 def list_groups(client: Client) -> list[ListedGroup]:
     """The groups of all brokers, sorted by name."""
     found: dict[str, ListedGroup] = {}
     for node_id in client.retry(client.brokers):
-        response = client.retry(partial(_list_groups_of, client, node_id))
+        response = client.retry(partial(list_groups_of, client, node_id))
         found.update((group.group_id, group) for group in response)
     return [found[name] for name in sorted(found)]
 
 
-def _list_groups_of(client: Client, node_id: int) -> list[ListedGroup]:
+def list_groups_of(client: Client, node_id: int) -> list[ListedGroup]:
     response = client.broker(node_id).send(ListGroupsRequest(), ListGroupsResponse)
     check(response.error_code, None, about=f"cannot list the groups of broker {node_id}")
     return response.groups
@@ -177,6 +178,11 @@ def uncommitted_offsets(client: Client, lags: Collection[PartitionLag]) -> dict[
     uncommitted = [key for key, each in found.items() if each.leader_id >= 0 and key not in committed]
     first, ends = first_offsets(client, uncommitted), end_offsets(client, uncommitted)
     return {one: range(first[one], ends[one]) for one in sorted(uncommitted) if ends[one] > first[one]}
+
+
+def partitions_of_topics(client: Client, topics: Set[str]) -> list[TopicPartition]:
+    """A topic that is missing or hidden has none."""
+    return list(partitions_in(_metadata_of(client, topics)))
 
 
 def existing_partitions(client: Client, partitions: Collection[TopicPartition]) -> dict[TopicPartition, bool]:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 import msgspec
 
 from millstream.broker.client.client import Client, partitions_in
+from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import Unreachable, check
 from millstream.broker.wire.requests import CONSUMER_REPLICA, DEBUGGING_REPLICA, list_offsets_request
 from millstream.broker.wire.segment_reports import SEGMENTS_TAG, SegmentReport
@@ -283,11 +284,11 @@ def committed_with_metadata(client: Client, group: str) -> dict[TopicPartition, 
 
 def committed_in_full(client: Client, group: str) -> dict[TopicPartition, CommittedOffset]:
     """All committed offsets of the group, with everything that was committed."""
-    return client.retry(lambda: _committed(client, group))
+    return client.retry(lambda: committed_at(client.coordinator(group), group))
 
 
-def _committed(client: Client, group: str) -> dict[TopicPartition, CommittedOffset]:
-    connection = client.coordinator(group)
+def committed_at(connection: Connection, group: str) -> dict[TopicPartition, CommittedOffset]:
+    """One attempt at the coordinator of the group."""
     topics: list[OffsetFetchResponseTopic] | list[OffsetFetchResponseTopics]
     if connection.version(ApiKey.OFFSET_FETCH, max_version=OFFSET_FETCH_BY_NAME_MAX_VERSION) >= GROUPS_MIN_VERSION:
         request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=None)])

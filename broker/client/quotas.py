@@ -32,6 +32,10 @@ def comparable(entity: Entity) -> Entity:
     )
 
 
+def entity_name(entity: Entity) -> str:
+    return " ".join(f"{kind}={name or '<default>'}" for kind, name in sorted(entity, reverse=True))
+
+
 def describe_quotas(client: Client, entity: Entity = frozenset()) -> dict[Entity, dict[str, float]]:
     """The quotas of all entities that contain `entity`."""
     components = [

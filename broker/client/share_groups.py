@@ -72,7 +72,7 @@ def offsets_request(groups: Iterable[str]) -> DescribeShareGroupOffsetsRequest:
     )
 
 
-def _read_queue(response: DescribeShareGroupOffsetsResponse, failed: set[TopicPartition] | None = None) -> Queue:
+def read_queue(response: DescribeShareGroupOffsetsResponse, failed: set[TopicPartition] | None = None) -> Queue:
     """Parse the response to `offsets_request` for one group. Raises KafkaError.
 
     `failed` receives the partitions that have an error. Without it, the first error is raised."""
@@ -118,7 +118,7 @@ def describe_queue(client: Client, group: str, failed: set[TopicPartition] | Non
     request = offsets_request([group])
     request.unknown_tagged_fields = [(JOBS_TAG, b"")]
     return client.retry(
-        lambda: _read_queue(client.coordinator(group).send(request, DescribeShareGroupOffsetsResponse), failed)
+        lambda: read_queue(client.coordinator(group).send(request, DescribeShareGroupOffsetsResponse), failed)
     )
 
 
@@ -132,7 +132,7 @@ def started_partitions(client: Client, group: str) -> dict[TopicPartition, bytes
     def describe() -> dict[TopicPartition, bytes]:
         response = client.coordinator(group).send(offsets_request([group]), DescribeShareGroupOffsetsResponse)
         ids = {topic.topic_name: topic.topic_id for topic in response.groups[0].topics}
-        return {one: ids[one[0]] for one, each in _read_queue(response).partitions.items() if each.start is not None}
+        return {one: ids[one[0]] for one, each in read_queue(response).partitions.items() if each.start is not None}
 
     return client.retry(describe)
 

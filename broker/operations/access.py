@@ -8,13 +8,19 @@ from dataclasses import dataclass, field, replace
 from millstream.broker.client.acls import Row, create_acls, delete_acls
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import InvalidArgument, LoginRefused
-from millstream.broker.client.quotas import Entity, alter_quotas
+from millstream.broker.client.quotas import Entity, alter_quotas, entity_name
 from millstream.broker.client.users import Credential, alter_user, describe_logins, describe_users
 from millstream.broker.operations.acl_mistakes import acl_mistake
 from millstream.broker.operations.administrators import administrator_losses
-from millstream.broker.operations.plan import Plan
+from millstream.broker.operations.permission_sentences import sentence_of
+from millstream.broker.operations.plan import SILENT, Consent, Plan, Report, Result
 from millstream.broker.security import Acl, AclFilter
-from millstream.protocol import KafkaError
+from millstream.broker.text.printing import count_text
+from millstream.broker.text.topic_names import name_some
+from millstream.protocol import ErrorCode, KafkaError
+
+# How many changed permissions a plan lists.
+SENTENCES_MAX = 50
 
 
 class LikelyMistake(InvalidArgument):
@@ -23,19 +29,26 @@ class LikelyMistake(InvalidArgument):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AccessChange(Plan):
-    """`passwords` and `deleted_mechanisms` are by user. A quota of None is deleted."""
+    """`passwords` and `deleted_mechanisms` are by user. A quota of None is deleted.
+
+    `narrows` says that an ACL goes, or one that denies comes. That can also concern later users and topics."""
 
     passwords: Mapping[str, Sequence[Credential]] = field(default_factory=dict)
     deleted_mechanisms: Mapping[str, Sequence[str]] = field(default_factory=dict)
     created_acls: Sequence[Acl] = ()
     deleted_acls: Sequence[AclFilter] = ()
     quotas: Mapping[Entity, Mapping[str, float | None]] = field(default_factory=dict)
+    narrows: bool = False
+
+    @property
+    def consent(self) -> Consent:
+        return Consent.QUESTION if self.losses or self.narrows else Consent.NONE
 
     def validate_quotas(self, client: Client) -> None:
         for entity, values in self.quotas.items():
             alter_quotas(client, entity, values, validate_only=True)
 
-    def apply(self, client: Client) -> list[Row]:
+    def apply(self, client: Client, report: Report = SILENT) -> Result[list[Row]]:
         """Returns the deleted ACLs. They go last, because they may be this client's own."""
         for entity, values in self.quotas.items():
             alter_quotas(client, entity, values)
@@ -48,7 +61,7 @@ class AccessChange(Plan):
                     raise
         if self.created_acls:
             create_acls(client, self.created_acls)
-        return delete_acls(client, self.deleted_acls) if self.deleted_acls else []
+        return Result(delete_acls(client, self.deleted_acls) if self.deleted_acls else [])
 
 
 def plan_access(
@@ -59,7 +72,7 @@ def plan_access(
     checks_users: bool = True,
     allows_lockout: bool = False,
 ) -> AccessChange:
-    """The change with its losses.
+    """The change with the risk of a lockout. `with_effects` adds its other losses.
 
     Raises LikelyMistake, or LastAdministrator if nobody could change users and ACLs afterwards."""
     for acl in change.created_acls if checks_acls else ():
@@ -75,7 +88,50 @@ def plan_access(
         deleted_acls=change.deleted_acls,
         allows_lockout=allows_lockout,
     )
-    return replace(change, title="Change users and permissions", losses=losses)
+    return replace(change, title=_title(change), losses=losses)
+
+
+def with_effects(client: Client, plan: AccessChange, own_user: str | None) -> AccessChange:
+    """The plan with what users lose. `own_user` is the one who makes the change."""
+    # Imported late, because the commands that only list users and ACLs load this module, too.
+    from millstream.broker.operations.permission_loss import PARTIAL, acl_changes
+    from millstream.broker.operations.user_loss import user_losses
+
+    losses: list[str] = []
+    counts, notes, changes = [], [], None
+    changed = {user: [one.mechanism for one in credentials] for user, credentials in plan.passwords.items()}
+    try:
+        if changed or plan.deleted_mechanisms:
+            losses += user_losses(client, changed, plan.deleted_mechanisms, own_user)
+        if plan.created_acls or plan.deleted_acls:
+            changes = acl_changes(client, plan.created_acls, plan.deleted_acls)
+    except KafkaError as error:
+        if error.code is not ErrorCode.SECURITY_DISABLED:
+            notes.append(f"What users lose is unknown: {error}.")
+    if changes is not None:
+        sentences = [*changes.lost, *changes.gained]
+        losses += [f"{sentence}." for sentence in sentences[:SENTENCES_MAX]]
+        if len(sentences) > SENTENCES_MAX:
+            counts.append(f"And {count_text(len(sentences) - SENTENCES_MAX, 'more change')}.")
+        if changes.is_partial:
+            notes.append(f"{PARTIAL}.")
+        elif not changes.lost:
+            counts.append("No user loses a present permission.")
+    return replace(plan, losses=[*losses, *plan.losses], counts=counts, notes=notes, narrows=changes is not None)
+
+
+def _title(change: AccessChange) -> str:
+    exact = [wanted.only_match() for wanted in change.deleted_acls]
+    steps = [
+        *[f"set the password of {user}" for user, credentials in change.passwords.items() if credentials],
+        *[f"delete the password of {user}" for user, mechanisms in change.deleted_mechanisms.items() if mechanisms],
+        *[f'delete "{sentence_of(acl)}"' for acl in exact if acl],
+        *(["delete the matching ACLs"] if None in exact else []),
+        *[f'add "{sentence_of(acl)}"' for acl in change.created_acls],
+        *[f"change the quotas of {entity_name(entity)}" for entity in change.quotas],
+    ]
+    text = ", and ".join(steps) if len(steps) <= 3 else name_some(steps)
+    return text[:1].upper() + text[1:]
 
 
 def _user_mistake(client: Client, change: AccessChange) -> str | None:

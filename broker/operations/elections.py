@@ -5,34 +5,54 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from millstream.broker.client.client import Client, partitions_in
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, epoch_end, replica_ends
 from millstream.broker.client.reassignments import elect_leaders
-from millstream.broker.operations.plan import Plan
+from millstream.broker.operations.plan import SILENT, Consent, Plan, Report, Result
 from millstream.broker.operations.rewinding import Rewound, rewind_positions
-from millstream.broker.text.topic_names import is_internal
+from millstream.broker.text.topic_names import is_internal, name_partitions
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
 # The end offset of each running replica, by partition and node id.
 ReplicaEnds = dict[TopicPartition, dict[int, int]]
 
 
+class Elected(NamedTuple):
+    """The partitions with a new leader, and the positions of groups that went back to its end."""
+
+    partitions: Sequence[TopicPartition] = ()
+    rewound: Sequence[Rewound] = ()
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Election(Plan):
-    """`partitions` is None for all. Only an unclean election has `ends`."""
+    """`partitions` is None for all. Only an unclean election has `ends`, and then `rewinds_groups` matters."""
 
     partitions: list[TopicPartition] | None
     ends: ReplicaEnds = field(default_factory=dict)
+    rewinds_groups: bool = True
 
-    def apply(self, client: Client) -> tuple[list[TopicPartition], list[KafkaError]]:
-        """Returns the partitions with a new leader, and an error for each one without. Call `rewind_groups` next."""
-        return ([], []) if self.partitions == [] else elect_leaders(client, self.partitions, unclean=bool(self.ends))
+    @property
+    def consent(self) -> Consent:
+        return Consent.ACCEPTANCE if self.ends else Consent.NONE
 
-    def rewind_groups(self, client: Client, elected: Sequence[TopicPartition]) -> Sequence[Rewound]:
+    @property
+    def phrase(self) -> str:
+        return "lose records"
+
+    def apply(self, client: Client, report: Report = SILENT) -> Result[Elected]:
+        if self.partitions == []:
+            return Result(Elected())
+        elected, failures = elect_leaders(client, self.partitions, unclean=bool(self.ends))
         lossy = [one for one in elected if one in self.ends and not is_internal(one[0])]
-        return _rewind_groups(client, {one: self.ends[one] for one in lossy})
+        try:
+            rewound = _rewind_groups(client, {one: self.ends[one] for one in lossy}) if self.rewinds_groups else []
+        except ClientError as error:
+            return Result(Elected(elected), [error, *failures])
+        return Result(Elected(elected, rewound), failures)
 
 
 def plan_election(client: Client, partitions: list[TopicPartition] | None, *, unclean: bool) -> Election:
@@ -41,7 +61,13 @@ def plan_election(client: Client, partitions: list[TopicPartition] | None, *, un
         return Election(title="Elect the preferred leaders", partitions=partitions)
     ends = _ends_of_replicas(client, _without_leader(client, partitions))
     losses = [_loss(f"{topic}-{index}", of_nodes) for (topic, index), of_nodes in ends.items()]
-    return Election(title="Elect replicas that are not in sync", losses=losses, partitions=list(ends), ends=ends)
+    note = (
+        f"These partitions have no leader: {name_partitions([f'{topic}-{index}' for topic, index in ends])}. The "
+        "elected replicas may lack acknowledged records, which are then lost permanently. If you can start a missing "
+        "node again, do that instead."
+    )
+    title, notes = "Elect replicas that are not in sync", [note] if ends else []
+    return Election(title=title, losses=losses, notes=notes, partitions=list(ends), ends=ends)
 
 
 def _without_leader(client: Client, wanted: list[TopicPartition] | None) -> list[TopicPartition]:

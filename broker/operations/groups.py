@@ -5,8 +5,7 @@ All counts are in offsets, because only reading tells records from transaction m
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
@@ -20,11 +19,20 @@ from millstream.broker.client.groups import (
     delete_offsets,
     describe_group,
     find_group,
+    partitions_of_topics,
     remove_members,
 )
-from millstream.broker.client.offsets import commit_offsets, committed_in_full, end_offsets, first_offsets, offsets_at
+from millstream.broker.client.offsets import (
+    commit_offsets,
+    committed_in_full,
+    end_offsets,
+    first_offsets,
+    offset_ranges,
+    offsets_at,
+)
 from millstream.broker.client.share_groups import describe_queue, forget_topics, set_start_offsets
-from millstream.broker.operations.plan import Plan
+from millstream.broker.operations.plan import SILENT, Plan, Report, Result
+from millstream.broker.operations.readers import lag_text, sum_text
 from millstream.broker.operations.redrive_progress import redriven_queue
 from millstream.broker.text.printing import count_text
 from millstream.broker.text.topic_names import name_some
@@ -109,26 +117,32 @@ class Reset(Plan):
         if self.obstacle:
             raise ClientError(self.obstacle)
 
-    def apply(self, client: Client) -> None:
+    def apply(self, client: Client, report: Report = SILENT) -> Result[None]:
         self.require_possible()
         (set_start_offsets if self.is_shared else commit_offsets)(client, self.group, self.after)
+        return Result(None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Deletion(Plan):
+class GroupDeletion(Plan):
     """Deletes the offsets of `partitions`, or without them the group."""
 
     group: str
     is_shared: bool
     partitions: Mapping[str, list[int]] | None
 
-    def apply(self, client: Client) -> None:
+    @property
+    def name(self) -> str:
+        return self.group if self.partitions is None else ""
+
+    def apply(self, client: Client, report: Report = SILENT) -> Result[None]:
         if self.partitions is None:
             delete_group(client, self.group)
         elif self.is_shared:
             forget_topics(client, self.group, list(self.partitions))
         else:
             delete_offsets(client, self.group, self.partitions)
+        return Result(None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -136,8 +150,9 @@ class MemberRemoval(Plan):
     group: str
     members: list[Member]
 
-    def apply(self, client: Client) -> None:
+    def apply(self, client: Client, report: Report = SILENT) -> Result[None]:
         remove_members(client, self.group, self.members)
+        return Result(None)
 
 
 @dataclass(slots=True)
@@ -275,7 +290,7 @@ def reset_obstacle(group: GroupDescription | None) -> str:
     return f"group {group.group} has {count_text(count, 'member')} ({names}); stop them before you reset the offsets"
 
 
-def plan_deletion(client: Client, group: str, topics: Mapping[str, list[int] | None] | None = None) -> Deletion:
+def plan_deletion(client: Client, group: str, topics: Mapping[str, list[int] | None] | None = None) -> GroupDeletion:
     """Delete a group, or only its offsets in `topics`. There, None stands for all partitions of a topic."""
     present, partitions = _progress(client, group, failed=set()), None
     if topics is None:
@@ -288,17 +303,16 @@ def plan_deletion(client: Client, group: str, topics: Mapping[str, list[int] | N
         partitions = {name: client.partitions(name) if each is None else each for name, each in topics.items()}
         chosen = {(name, index) for name, indexes in partitions.items() for index in indexes}
         lost = [one for one in present.partitions if one in chosen]
-    lags = _lags(client, present, lost)
-    unfinished, names = sum(filter(None, lags)), name_some(sorted({topic for topic, _ in lost}))
-    number = f"{unfinished:,}" if None not in lags else f"at least {unfinished:,}" if unfinished else "unknown"
+    names = name_some(sorted({topic for topic, _ in lost}))
     if present.is_shared:
         loss = f"The queue {group} loses its progress in {names}. New workers begin where share.auto.offset.reset says"
-        count = f"Unfinished jobs, counted in offsets: {number}."
+        lags = [present.lags.get(one) for one in lost if one in present.offsets or one not in present.lags]
+        count = f"Unfinished jobs, counted in offsets: {sum_text(lags)}."
     else:
         loss = f"The group {group} loses its offsets in {names}. New consumers begin where auto.offset.reset says"
-        count = f"Offsets that it has not read: {number}."
+        count = f"Offsets that it has not read: {_lag_text(client, present, lost, partitions)}."
     losses = present.redrive_losses or [f"{loss}. By default, they skip all that is not finished."]
-    return Deletion(
+    return GroupDeletion(
         title=f"Delete the group {group}" if topics is None else f"Forget {name_some(list(topics))} in {group}",
         losses=losses if lost else [],
         counts=[count] if lost and not present.redrive_losses else [],
@@ -308,18 +322,14 @@ def plan_deletion(client: Client, group: str, topics: Mapping[str, list[int] | N
     )
 
 
-def _lags(client: Client, present: _Progress, partitions: Iterable[TopicPartition]) -> list[int | None]:
-    """None for a partition that answers with an error or not at all, which must not prevent a deletion."""
-    started = [one for one in partitions if one in present.offsets or one not in present.lags]
-    if present.is_shared:
-        return [present.lags.get(one) for one in started]
-    lags: dict[TopicPartition, int] = {}
-    with suppress(ClientError, KafkaError):
-        led = client.with_leader(started)
-        first = first_offsets(client, set(led) - client.unreachable(led).keys())
-        for one, end in end_offsets(client, first).items():
-            lags[one] = max(0, end - max(first[one], present.offsets[one]))
-    return [lags.get(one) for one in started]
+def _lag_text(
+    client: Client, present: _Progress, lost: Sequence[TopicPartition], chosen: Mapping[str, list[int]] | None
+) -> str:
+    """The lag in the topics of `lost`, also where the group has no offset. `chosen` limits their partitions."""
+    partitions = {*lost, *partitions_of_topics(client, {topic for topic, _ in lost})}
+    if chosen is not None:
+        partitions = {(topic, index) for topic, index in partitions if index in chosen[topic]}
+    return lag_text(partitions, present.offsets, offset_ranges(client, partitions))
 
 
 def plan_member_removal(client: Client, group: str, client_id: str | None = None) -> MemberRemoval:

@@ -20,7 +20,8 @@ def plan_pause(client: Client, group: str, *, paused: bool, may_describe: bool =
             hint = "; a consumer group pauses when its consumers stop" if paused else ""
             raise ClientError(f"there is no share group {group}{hint}")
     change = Alterations(set={PAUSE: "true"}) if paused else Alterations(delete=[PAUSE])
-    return SettingsChange(kind=ResourceType.GROUP, resource=group, alterations=change)
+    title = f"{'Pause' if paused else 'Resume'} the queue {group}"
+    return SettingsChange(title=title, kind=ResourceType.GROUP, resource=group, alterations=change)
 
 
 def _has_setting(client: Client, group: str) -> bool:

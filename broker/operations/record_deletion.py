@@ -15,7 +15,7 @@ from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, first_offsets, found_or_end, list_offsets
 from millstream.broker.client.records import delete_records
-from millstream.broker.operations.plan import Plan
+from millstream.broker.operations.plan import SILENT, Consent, Plan, Report, Result
 from millstream.broker.operations.topics import state_in
 from millstream.broker.text.printing import count_text
 from millstream.broker.text.state_topics import POLICY
@@ -40,20 +40,36 @@ class Cut(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Deletion(Plan):
+class RecordDeletion(Plan):
     """`cuts` has the partitions that lose records. `is_everything` says whether their topics will be empty."""
 
+    topics: Sequence[str]
     cuts: Mapping[TopicPartition, Cut]
     is_everything: bool
 
-    def apply(self, client: Client) -> tuple[dict[TopicPartition, Cut], list[KafkaError]]:
-        """Returns the cuts that were made, and the errors of the others."""
+    @property
+    def consent(self) -> Consent:
+        return Consent.ACCEPTANCE if self.cuts else Consent.NONE
+
+    @property
+    def phrase(self) -> str:
+        return "delete records"
+
+    @property
+    def name(self) -> str:
+        return ", ".join(self.topics)
+
+    def apply(self, client: Client, report: Report = SILENT) -> Result[dict[TopicPartition, Cut]]:
+        """Returns the cuts that were made."""
         deleted, failures = delete_records(client, {one: cut.before for one, cut in self.cuts.items()})
-        return {one: cut for one, cut in self.cuts.items() if one in deleted}, failures
+        return Result({one: cut for one, cut in self.cuts.items() if one in deleted}, failures)
 
 
-def plan_deletion(client: Client, offsets: Mapping[TopicPartition, int]) -> Deletion:
+def plan_deletion(client: Client, offsets: Mapping[TopicPartition, int]) -> RecordDeletion:
     """Delete the records before these offsets, which may be END. Raises BeyondEnd, or KafkaError for a topic."""
+    # Imported late, because all commands for topics load this module.
+    from millstream.broker.operations.readers import unsent_records
+
     firsts, ends = first_offsets(client, offsets), end_offsets(client, offsets)
     wanted = {one: Cut(firsts[one], ends[one] if at == END else at, ends[one]) for one, at in offsets.items()}
     _require_within(wanted)
@@ -62,16 +78,19 @@ def plan_deletion(client: Client, offsets: Mapping[TopicPartition, int]) -> Dele
     partitions = _deletable_partitions(client, topics)
     is_everything = bool(cuts) and all(one in wanted and wanted[one].before == ends[one] for one in partitions)
     states = [f"This loses {state_in(each)}, which the cluster stores in {each}." for each in topics if state_in(each)]
-    return Deletion(
-        title=f"Delete messages of {_some(sorted({topic for topic, _ in offsets}))}",
-        losses=["Nobody can restore deleted messages.", *states] if cuts else [],
-        counts=[_loss(topics, cuts, is_everything=is_everything)] if cuts else [],
+    unsent = unsent_records(client, {one: range(cut.first, cut.before) for one, cut in cuts.items()})
+    named = sorted({topic for topic, _ in offsets})
+    return RecordDeletion(
+        title=f"Delete messages of {_some(named)}",
+        losses=["Nobody can restore deleted messages.", *states, *unsent.losses] if cuts else [],
+        counts=[_loss(topics, cuts, is_everything=is_everything), *unsent.counts] if cuts else [],
+        topics=named,
         cuts=cuts,
         is_everything=is_everything,
     )
 
 
-def plan_deletion_before(client: Client, partitions: Sequence[TopicPartition], time_ms: int) -> Deletion:
+def plan_deletion_before(client: Client, partitions: Sequence[TopicPartition], time_ms: int) -> RecordDeletion:
     """Like `plan_deletion`, for the records before the first one that has this time or a later one."""
     ends = end_offsets(client, partitions)  # first, so that a record which arrives during the search stays
     found = {one: each.offset for one, each in list_offsets(client, partitions, time_ms).items()}

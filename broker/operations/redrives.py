@@ -29,7 +29,7 @@ from millstream.broker.operations.dead_letters import (
     records_of,
     repeated_letters,
 )
-from millstream.broker.operations.plan import Plan
+from millstream.broker.operations.plan import SILENT, Plan, Report, Result
 from millstream.broker.operations.redrive_progress import Interrupted, RedriveProgress, sole_member
 from millstream.broker.text.printing import count_text
 from millstream.broker.text.topic_names import name_some
@@ -88,10 +88,13 @@ class Redrive(Plan):
     topics: Sequence[str] = ()
     interrupted: Interrupted = field(default_factory=Interrupted)
 
-    def apply(self, client: Client, on_returned: Callable[[int], None] = lambda count: None) -> Outcome:
+    def apply(self, client: Client, report: Report = SILENT) -> Result[Outcome]:
         """Reads the queue again, because another run may have given letters back since."""
         with redriving(client, self.group, self.queue) as queue:
-            return queue.give_back(queue.chosen(self.choice), on_returned)
+            outcome = queue.give_back(queue.chosen(self.choice), report.advance)
+        if not outcome.refused:
+            return Result(outcome)
+        return Result(outcome, [ClientError(f"{count_text(len(outcome.refused), 'record')} could not be given back")])
 
 
 def plan_redrive(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -15,8 +16,8 @@ from millstream.broker.client.configs import (
     describe_topics_configs,
 )
 from millstream.broker.client.errors import ClientError
-from millstream.broker.operations.plan import Plan
-from millstream.broker.operations.retention import RETENTION
+from millstream.broker.operations.plan import SILENT, Consent, Plan, Report, Result
+from millstream.broker.operations.retention import POLICY, RETENTION, RETENTION_BYTES, limit_of
 from millstream.broker.operations.setting_losses import TIERING, WATCHED, Comparison, count_losses
 from millstream.broker.text.printing import count_text, with_full_stop
 from millstream.broker.text.state_topics import OWN_DEFAULTS, STATE_OF, WATCHED_SETTINGS, settings_warning
@@ -44,7 +45,8 @@ Described = Mapping[str, DescribeConfigsResourceResult]
 class SettingsChange(Plan):
     """`deleting` names the settings that delete stored records, or may do so. `lost` has the number of those offsets.
 
-    `topics` are those that lose something."""
+    `topics` are those that lose something. `is_declared` says that the settings come from a file. Its author does not
+    know which records a topic has when the file is applied, so their deletion needs an acceptance."""
 
     kind: ResourceType
     resource: str
@@ -52,24 +54,38 @@ class SettingsChange(Plan):
     deleting: Sequence[str] = ()
     lost: int = 0
     topics: Sequence[str] = ()
+    is_declared: bool = False
+
+    @property
+    def consent(self) -> Consent:
+        if self.deleting and self.is_declared:
+            return Consent.ACCEPTANCE
+        return Consent.QUESTION if self.losses else Consent.NONE
 
     def validate(self, client: Client) -> None:
         alter_configs(client, self.kind, self.resource, self.alterations, validate_only=True)
 
-    def apply(self, client: Client, warn: Callable[[str], None] | None = None) -> None:
+    def apply(self, client: Client, report: Report = SILENT) -> Result[None]:
         alter_configs(client, self.kind, self.resource, self.alterations, validate_only=False)
-        if warn and self.kind is ResourceType.TOPIC:
-            warn_of_settings(client, self.resource, warn)
+        if self.kind is ResourceType.TOPIC and report is not SILENT:
+            warn_of_settings(client, self.resource, report.warn)
+        return Result(None)
 
 
 def plan_settings(
-    client: Client, kind: ResourceType, resource: str, alterations: Alterations, *, inherited: Mapping[str, str] = {}
+    client: Client,
+    kind: ResourceType,
+    resource: str,
+    alterations: Alterations,
+    *,
+    inherited: Mapping[str, str] = {},
+    is_declared: bool = False,
 ) -> SettingsChange:
     """Has the change validated. An empty `resource` stands for all nodes.
 
     `inherited` has the defaults of a topic, if the caller knows them. Otherwise a broker is asked for those needed."""
     title, names = f"Change the settings of {about(kind, resource)}", [each.name for each in alterations.entries()]
-    plan = SettingsChange(title=title, kind=kind, resource=resource, alterations=alterations)
+    plan = SettingsChange(title=title, kind=kind, resource=resource, alterations=alterations, is_declared=is_declared)
     plan.validate(client)
     if kind is ResourceType.BROKER:
         return _with_losses_of_nodes(client, plan, names)
@@ -86,6 +102,7 @@ def plan_settings(
         **{name: text for name, text in defaults.items() if text is not None},
     }
     plan = _with_losses(client, plan, {resource: Comparison(before, after)})
+    plan = replace(plan, notes=[*plan.notes, *_idle_retention(resource, alterations, after)])
     if unknown := [name for name, text in defaults.items() if text is None]:
         loss = f"The loss is unknown, because the default of {', '.join(unknown)} cannot be read."
         return replace(plan, losses=[*plan.losses, loss], deleting=[*plan.deleting, *unknown])
@@ -98,6 +115,18 @@ def warn_of_settings(client: Client, topic: str, warn: Callable[[str], None]) ->
         described = describe_topics_configs(client, [topic], keys=list(WATCHED_SETTINGS), refused={}).get(topic, {})
         if warning := settings_warning(topic, {key: each.value for key, each in described.items() if each.value}):
             warn(warning)
+
+
+def _idle_retention(topic: str, alterations: Alterations, after: Mapping[str, str]) -> list[str]:
+    """A note if a limit is set for a topic whose policy has no retention."""
+    limits = [name for name in (RETENTION, RETENTION_BYTES) if name in alterations.set]
+    limits = [name for name in limits if limit_of(after.get(name)) < math.inf]
+    if not limits or "delete" in after[POLICY]:
+        return []
+    return [
+        f"A limit of {' and '.join(limits)} deletes nothing in {topic}, because its {POLICY} does not include delete. "
+        f"With {POLICY}=compact,delete, it would also delete the newest value of a key."
+    ]
 
 
 def _with_losses(client: Client, plan: SettingsChange, topics: Mapping[str, Comparison]) -> SettingsChange:

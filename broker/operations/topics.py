@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from millstream.broker.client.client import Client, partitions_in
@@ -11,7 +11,7 @@ from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import check, error_of
 from millstream.broker.client.offsets import offset_ranges
 from millstream.broker.client.topics import add_partitions, creatable_topic, create_topics, delete_topics
-from millstream.broker.operations.plan import Plan
+from millstream.broker.operations.plan import SILENT, Consent, Plan, Report, Result
 from millstream.broker.text.printing import count_text
 from millstream.broker.text.state_topics import POLICY, STATE_OF, StateChange, warn_of_change
 from millstream.broker.text.topic_names import name_some
@@ -25,8 +25,6 @@ RECORDS_PER_REQUEST = 1000
 # What a topic with the broker's number of partitions counts for.
 ASSUMED_PARTITIONS = 20
 _MIRROR_STATE = re.compile(r"__mirror_late_records|mirror-(offsets|site)\..+\.internal")
-
-Warn = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,10 +80,24 @@ class Growth(Plan):
     moves_keys: bool = False
     strands_values: bool = False
 
-    def apply(self, client: Client, warn: Warn | None = None) -> None:
+    @property
+    def consent(self) -> Consent:
+        if self.strands_values:
+            return Consent.ACCEPTANCE
+        return Consent.QUESTION if self.moves_keys else Consent.NONE
+
+    @property
+    def phrase(self) -> str:
+        return "move keys"
+
+    @property
+    def name(self) -> str:
+        return self.topic if self.strands_values else ""
+
+    def apply(self, client: Client, report: Report = SILENT) -> Result[None]:
         add_partitions(client, self.topic, self.count)
-        if warn:
-            warn_of_change(self.topic, StateChange.ADD_PARTITIONS, warn)
+        warn_of_change(self.topic, StateChange.ADD_PARTITIONS, report.warn)
+        return Result(None)
 
 
 def plan_growth(client: Client, topic: str, count: int, *, policy: str | None = None) -> Growth:
@@ -105,6 +117,8 @@ def plan_growth(client: Client, topic: str, count: int, *, policy: str | None = 
     ]
     if may_be_compacted:
         losses.insert(1, "In a compacted topic, the earlier value of such a key stays, even after a tombstone.")
+    if has_records and may_be_compacted:
+        losses.insert(0, f"Keys of {topic} would move to other partitions.")
     if topic in STATE_OF:
         losses.insert(0, f"The cluster can no longer use {STATE_OF[topic]}.")
     return Growth(
@@ -118,49 +132,68 @@ def plan_growth(client: Client, topic: str, count: int, *, policy: str | None = 
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Deletion(Plan):
-    """`ranges` has the offsets of the partitions whose leaders answer. `has_records` holds if that is unknown."""
+class TopicDeletion(Plan):
+    """`has_records` also holds if that is unknown. `has_state`: the cluster stores its own state in a topic."""
 
     topics: Sequence[str]
-    ranges: Mapping[TopicPartition, range] = field(default_factory=dict)
-    has_records: bool = True
+    has_records: bool = False
+    has_state: bool = False
 
-    def apply(self, client: Client, warn: Warn | None = None) -> dict[str, KafkaError | None]:
-        """Returns the refusal of each topic, or None if it is deleted."""
-        results: dict[str, KafkaError | None] = {}
-        for each in delete_topics(client, self.topics):
-            name = each.name or ""
-            results[name] = None
-            if each.error_code:
-                results[name] = error_of(each.error_code, each.error_message, about=f"topic {name}")
-            elif warn:
-                warn_of_change(name, StateChange.DELETE, warn)
-        return results
+    @property
+    def consent(self) -> Consent:
+        if self.has_state:
+            return Consent.ACCEPTANCE
+        return Consent.QUESTION if self.has_records else Consent.NONE
 
-    def apply_all(self, client: Client, warn: Warn | None = None) -> None:
-        """Raises the first refusal."""
-        for error in filter(None, self.apply(client, warn).values()):
-            raise error
+    @property
+    def phrase(self) -> str:
+        return "delete state"
+
+    @property
+    def name(self) -> str:
+        return ", ".join(self.topics)
+
+    def apply(self, client: Client, report: Report = SILENT) -> Result[list[str]]:
+        """Returns the deleted topics. The failures of the others are in the order of `topics`."""
+        responses = {response.name: response for response in delete_topics(client, self.topics)}
+        deleted, failures = [], []
+        for topic in dict.fromkeys(self.topics):
+            response = responses[topic]
+            if response.error_code:
+                failures.append(error_of(response.error_code, response.error_message, about=f"topic {topic}"))
+            else:
+                deleted.append(topic)
+                warn_of_change(topic, StateChange.DELETE, report.warn)
+        return Result(deleted, failures)
 
 
-def plan_deletion(client: Client, topics: Sequence[str]) -> Deletion:
-    """A topic that does not exist loses nothing. `apply` reports it."""
-    partitions = _partitions(client, topics)
-    if not (names := list(dict.fromkeys(topic for topic, _ in partitions))):
-        return Deletion(topics=topics, has_records=False)
-    ranges = offset_ranges(client, partitions)
-    offsets, is_complete = sum(map(len, ranges.values())), len(ranges) == len(partitions)
-    amount = f"{offsets:,}" if is_complete else f"at least {offsets:,}" if offsets else "unknown"
-    return Deletion(
-        title=f"Delete the topic {name_some(topics)}",
+def plan_deletion(client: Client, topics: Sequence[str], refusal: type[Exception] = KafkaError) -> TopicDeletion:
+    """A topic that does not exist loses nothing, and `apply` reports it. `refusal` is as for `losing_groups`."""
+    # Imported late, because all commands for topics load this module.
+    from millstream.broker.operations.readers import losing_groups, sum_text, unsent_records
+
+    title, partitions = f"Delete the topic {name_some(topics) or '(none)'}", _partitions(client, topics)
+    names = list(dict.fromkeys(topic for topic, _ in partitions))
+    if not names:
+        return TopicDeletion(title=title, topics=topics)
+    logs = offset_ranges(client, partitions)
+    sizes = [len(logs[partition]) if partition in logs else None for partition in partitions]
+    states = [f"This loses {state_in(name)}, which the cluster stores in {name}." for name in names if state_in(name)]
+    unsent, groups = unsent_records(client, logs), losing_groups(client, partitions, logs, refusal)
+    place = f"{'their' if names[1:] else 'its'} {count_text(len(partitions), 'partition')}"
+    return TopicDeletion(
+        title=title,
         losses=[
             f"All messages and settings of {name_some(names)} are deleted. Nobody can restore them.",
-            *[f"This loses {state_in(name)}, which the cluster stores in {name}." for name in names if state_in(name)],
+            *states,
+            *unsent.losses,
+            *groups.losses,
         ],
-        counts=[f"Offsets in {'their' if names[1:] else 'its'} {count_text(len(partitions), 'partition')}: {amount}."],
+        counts=[f"Offsets in {place}: {sum_text(sizes)}.", *unsent.counts, *groups.counts],
+        notes=groups.notes,
         topics=topics,
-        ranges=ranges,
-        has_records=bool(offsets) or not is_complete,
+        has_records=any(size != 0 for size in sizes),
+        has_state=bool(states),
     )
 
 

@@ -17,7 +17,7 @@ from millstream.broker.client.transactions import (
     open_transactions,
     write_abort_marker,
 )
-from millstream.broker.operations.plan import Plan
+from millstream.broker.operations.plan import SILENT, Plan, Report, Result
 from millstream.broker.security import AclFilter, Resource
 from millstream.broker.text.topic_names import TRANSACTION_STATE, name_partitions
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
@@ -64,15 +64,16 @@ class BlockingTransaction(OpenTransaction):
 class Abort(Plan):
     found: BlockingTransaction
 
-    def apply(self, client: Client) -> None:
+    def apply(self, client: Client, report: Report = SILENT) -> Result[None]:
         """Abort the transaction in all its partitions, through its coordinator. One that hangs only gets a marker."""
         found = self.found
         if found.known is not None:
             client.retry(partial(fence_producer, client, found.known))
-            return
+            return Result(None)
         client.retry(partial(write_abort_marker, client, found))
         if any(one.identity == found.identity for one in open_transactions(client, [(found.topic, found.partition)])):
             raise ClientError("the transaction is still open. In the copy of a mirror, only its source can end it")
+        return Result(None)
 
 
 def plan_abort(

@@ -7,9 +7,9 @@ from functools import partial
 
 from millstream.broker.client.acls import EVERYTHING, describe_entries, only, row_of
 from millstream.broker.client.client import Client
-from millstream.broker.client.quotas import Entity, comparable, describe_quotas
+from millstream.broker.client.quotas import Entity, comparable, describe_quotas, entity_name
 from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, describe_users
-from millstream.broker.operations.access import AccessChange, plan_access
+from millstream.broker.operations.access import AccessChange, plan_access, with_effects
 from millstream.broker.operations.administrators import LastAdministrator
 from millstream.broker.security import Acl, AclFilter, PatternType, word_of
 from millstream.broker.setup.description import Place, Quota, Setup, SetupError, User
@@ -101,13 +101,14 @@ def check_administrators(client: Client, setup: Setup, pruned: Sequence[AclFilte
         raise SetupError(Place(place.source), f"{error}, or allow a user `alter` on the cluster in the file") from None
 
 
+def permission_losses(client: Client, setup: Setup, pruned: Sequence[AclFilter]) -> Sequence[str]:
+    """Who loses which permission by the ACLs of the set-up, and by the deletion of the `pruned` ones."""
+    return with_effects(client, AccessChange(created_acls=list(setup.acls), deleted_acls=pruned), client.user).losses
+
+
 def acl_change(action: str, entry: Acl | AclFilter) -> Change:
     acl = row_of(entry)
     prefix = "with the prefix " if acl["pattern"] == word_of(PatternType.PREFIXED) else ""
     host = "" if acl["host"] == "*" else f" from {acl['host']}"
     detail = f"{acl['permission']} {acl['operation']} on {acl['resource']} {prefix}{acl['name']}{host}"
     return Change(action, "acl", acl["principal"], detail)
-
-
-def entity_name(entity: Entity) -> str:
-    return " ".join(f"{kind}={name or '<default>'}" for kind, name in sorted(entity, reverse=True))

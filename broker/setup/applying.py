@@ -53,7 +53,7 @@ def plan_setup(setup: Setup, target: Target) -> Outcome:
     """What `apply_setup` would do. It raises the same errors, and changes nothing."""
     plan = _comparison(setup, target)()
     changes = [step.change for step in plan.steps if step.is_difference]
-    return Outcome(changes, plan.conflicts, plan.notes, plan.warnings, plan.held_back)
+    return Outcome(changes, plan.conflicts, plan.notes, plan.warnings, plan.held_back, plan.losses)
 
 
 def apply_setup(setup: Setup, target: Target, on_change: Callable[[Change], None] = lambda change: None) -> Outcome:
@@ -72,7 +72,7 @@ def make_changes(setup: Setup, target: Target, on_change: Callable[[Change], Non
     Raises SetupError for a mistake in the set-up, and ClientError or KafkaError if the cluster fails."""
     client, compare = target.client, _comparison(setup, target)
     plan = compare()
-    outcome = Outcome(notes=plan.notes, warnings=plan.warnings)
+    outcome = Outcome(notes=plan.notes, warnings=plan.warnings, losses=plan.losses)
     tried: set[Change] = set()
 
     def make(steps: list[Step]) -> None:

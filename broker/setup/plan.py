@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
+from millstream.broker.operations.plan import Consent
+from millstream.broker.operations.plan import Plan as Operation
 from millstream.broker.setup.description import Place, SetupError
 from millstream.protocol import ErrorCode, KafkaError
 
@@ -63,13 +65,14 @@ class Outcome:
     `held_back` are those of them that the user can accept.
 
     `notes` are for people, and mean no failure: for example that a password could not be compared.
-    `warnings` are notes that need attention."""
+    `warnings` are notes that need attention. `losses` say what the changes lose or put at risk."""
 
     changes: list[Change] = field(default_factory=list)
     conflicts: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     held_back: list[HeldBack] = field(default_factory=list)
+    losses: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,9 +98,22 @@ class Plan:
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     held_back: list[HeldBack] = field(default_factory=list)
+    losses: list[str] = field(default_factory=list)
 
     def add(self, change: Change, make: Callable[[], object]) -> None:
         self.steps.append(Step(change, make))
+
+
+def obtain_consent(plan: Plan, operation: Operation, about: str, *, is_accepted: bool = False) -> bool:
+    """Whether a set-up may apply `operation`. If so, its sentences are added to `plan`, after `about`.
+
+    Nobody can be asked, so a file goes on like a script."""
+    if operation.consent is Consent.ACCEPTANCE and not is_accepted:
+        return False
+    if operation.consent is not Consent.NONE:
+        plan.losses.append(" ".join([f"{about}:", *operation.losses, *operation.counts]))
+    plan.notes += operation.notes
+    return True
 
 
 @contextmanager

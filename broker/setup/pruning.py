@@ -15,11 +15,11 @@ from functools import partial
 from millstream.broker.client.acls import EVERYTHING, describe_entries, only
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, ignoring
-from millstream.broker.client.quotas import Entity, describe_quotas
+from millstream.broker.client.quotas import Entity, describe_quotas, entity_name
 from millstream.broker.operations.access import AccessChange
 from millstream.broker.platform.real_time import monotonic_s
 from millstream.broker.security import AclEffect, AclFilter
-from millstream.broker.setup.access import ACLS_PER_REQUEST, acl_change, entity_name
+from millstream.broker.setup.access import ACLS_PER_REQUEST, acl_change
 from millstream.broker.setup.applying import COMPARE_INTERVAL_S
 from millstream.broker.setup.description import Setup
 from millstream.broker.setup.plan import Change

@@ -16,7 +16,7 @@ from millstream.broker.config.topic_configs import REMOVED_TOPIC_SETTINGS, TOPIC
 from millstream.broker.operations.settings import SettingsChange, plan_settings
 from millstream.broker.operations.topics import BROKER_DEFAULT, Growth, NewTopic, NewTopics, plan_growth
 from millstream.broker.setup.description import Group, Setup, SetupError, Topic, suggestion, texts_of
-from millstream.broker.setup.plan import Change, HeldBack, Plan, refused_at
+from millstream.broker.setup.plan import Change, HeldBack, Plan, obtain_consent, refused_at
 from millstream.broker.text.printing import count_text
 from millstream.broker.text.topic_names import SCHEMAS
 from millstream.protocol import ErrorCode, KafkaError
@@ -139,7 +139,7 @@ def _plan_existing(
         growth = None
         with _unless_grown(client, topic, wanted):
             growth = plan_growth(client, topic.name, wanted, policy=next_policy)
-        if growth is None or not growth.strands_values:
+        if growth is None or obtain_consent(plan, growth, f"topic {topic.name}"):
             detail = f"{wanted} partitions (was {present})"
             plan.add(Change("alter", "topic", topic.name, detail), partial(_add_partitions, client, topic, growth))
         else:
@@ -242,14 +242,13 @@ def _plan_settings(plan: Plan, client: Client, owner: Topic | Group, described: 
         return {}
     refused = partial(_refused, owner, {*known, *described})
     with refused():
-        change = plan_settings(client, kind, owner.name, Alterations(set=different))
-    if change.deleting and isinstance(owner, Topic) and owner.accepts_loss:
-        plan.warnings += change.counts
-    elif change.deleting:
+        change = plan_settings(client, kind, owner.name, Alterations(set=different), is_declared=True)
+    about = f"{kind.name.lower()} {owner.name}"
+    if not obtain_consent(plan, change, about, is_accepted=isinstance(owner, Topic) and owner.accepts_loss):
         held = ", ".join(f"{name}={different[name]}" for name in change.deleting)
         plan.conflicts.append(
             f"{owner.settings[change.deleting[0]].place}: {held} can delete records of topic {owner.name}. "
-            f"{' '.join(change.counts)} If you accept that, run `millstream apply --accept-loss`"
+            f"{' '.join([*change.losses, *change.counts])} If you accept that, run `millstream apply --accept-loss`"
         )
         harmless = _harmless_part(client, change)
         applied = {} if harmless is None else harmless.alterations.set
@@ -257,6 +256,7 @@ def _plan_settings(plan: Plan, client: Client, owner: Topic | Group, described: 
         if harmless is None:
             return {}
         change, different = harmless, dict(harmless.alterations.set)
+        obtain_consent(plan, change, about)
 
     def alter() -> None:
         with refused():

@@ -22,6 +22,8 @@ _AMOUNT = re.compile(r"([0-9]+(?:\.[0-9]+)?|[0-9]{1,3}(?:[,_ ][0-9]{3})+)\s*([a-
 _OF_SETTINGS = {"ms": 1, "seconds": 1000, "minutes": 60_000, "hours": 3_600_000}
 # Units have no capitals, because `1M` can mean a month.
 _PART = re.compile(r"[0-9]{1,15}(?:\.[0-9]{1,9})? ?[a-z]+")
+# The B is a capital, because `1Mb` can mean a megabit.
+_BYTE_RATE = re.compile(r"([0-9.]+ ?(?:[kKMG]i?)?B)(?:/s)?")
 
 
 def duration_ms(text: str) -> int | None:
@@ -56,6 +58,13 @@ def plain_duration(name: str, value: str) -> str:
     if unit_ms is None or (total_ms := duration_ms(value.strip())) is None or total_ms % unit_ms:
         return value
     return str(total_ms // unit_ms)
+
+
+def plain_byte_rate(name: str, value: str) -> str:
+    """A quota's value as brokers accept it: `1000000` for `producer_byte_rate` and `1MB`. Other values stay."""
+    rate = _BYTE_RATE.fullmatch(value.strip()) if name.endswith("_byte_rate") else None
+    number = plain_number(rate[1], "bytes") if rate else None
+    return value if number is None else str(number)
 
 
 def plain_number(text: str, unit: str) -> int | None:

@@ -2,9 +2,8 @@
 
 The end of each partition is read after its committed offset. The lag is therefore never too low, and never negative.
 
-A group reads all partitions of the topics that it has an offset of, or that its members subscribe to. In a partition
-without a committed offset, every record counts. Otherwise a consumer that is stuck on its first record would have no
-lag.
+A group reads all partitions of the topics that it has an offset of, or that its members subscribe to.
+`client/lags.py` says what its lag in each of them is.
 """
 
 from __future__ import annotations
@@ -12,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 
+from millstream.broker.client.lags import lag_between
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups import GroupCoordinator
 from millstream.broker.metadata import RESOURCE_GROUP, MetadataImage
@@ -44,19 +44,12 @@ class GroupOffsets:
             if offset is not None:
                 yield key, offset
 
-    def within(self, stored: Mapping[TopicPartition, range]) -> GroupOffsets:
-        """The same group, without the part of its lag that is before the `stored` offsets."""
-        committed = {key: max(it, stored[key].start) if key in stored else it for key, it in self.committed.items()}
-        unfinished = {key: min(it, len(stored[key])) if key in stored else it for key, it in self.unfinished.items()}
-        return replace(self, committed=committed, unfinished=unfinished)
-
     def lags(self, ends: Mapping[TopicPartition, int]) -> Iterator[tuple[TopicPartition, int]]:
         """Yields each partition with its lag in records. Skips partitions whose end offset is not in `ends`."""
         for key, offset in self.positions():
             end = ends.get(key)
             if end is not None:
-                # After a truncation, the log may end below the group's offset. The lag is then 0.
-                yield key, self.unfinished.get(key, max(0, end - offset))
+                yield key, self.unfinished.get(key, lag_between(offset, end))
 
 
 def committed_offsets(groups: GroupCoordinator) -> Steps[list[GroupOffsets]]:

@@ -141,6 +141,6 @@ async def _change_topic(
             warn_of_change(name, StateChange.DELETE_RECORDS, warn)
             return Done(address("topics", name), result)
         case "delete":
-            await delete_topic(visitor, topic, form, pages.groups, warn)
+            await delete_topic(visitor, topic, form, warn)
             return Done("/topics", f"Deleted the topic {name}.")
     raise HttpError(HTTPStatus.NOT_FOUND, "nothing can be changed here")

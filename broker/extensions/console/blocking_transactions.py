@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from millstream.broker.client.client import Client
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.extensions.console.confirmation import Form, confirm, effect_of, is_from_page
+from millstream.broker.extensions.console.confirmation import Form, obtain_consent
 from millstream.broker.extensions.console.gateway.nodes import TIMEOUT_S, ask_nodes
 from millstream.broker.extensions.console.gateway.partition_logs import REQUESTED_MAX
 from millstream.broker.extensions.console.gateway.visitor import Visitor
@@ -119,8 +119,7 @@ class BlockingTransactions:
             sees_all_ids=await _sees_all_ids(visitor),
         )
         plan = await self._run(visitor, find, TIMEOUT_S)
-        if is_from_page(form) and plan.losses:
-            confirm(form, effect_of(plan, "Abort", basis=plan.found.identity))
+        obtain_consent(form, plan, "Abort", basis=plan.found.identity)
         await self._run(visitor, plan.apply, ABORT_TIMEOUT_S)
 
     async def _run(self, visitor: Visitor, work: Callable[[Client], T], timeout_s: float) -> T:

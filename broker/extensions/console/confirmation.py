@@ -70,7 +70,7 @@ def obtain_consent(form: Form, plan: Plan, button: str, **others: Any) -> None:
 
     A page shows every loss first, because the next page has no place for it."""
     assert plan.name or plan.consent is not Consent.ACCEPTANCE
-    if is_from_page(form) and (plan.losses or plan.name):
+    if is_from_page(form) and (plan.losses or plan.name or plan.consent is not Consent.NONE):
         confirm(form, effect_of(plan, button, **others))
     if plan.name:
         require_name(form, plan.name, plan.losses)
@@ -119,10 +119,10 @@ def require_name(form: Form, name: str, losses: Sequence[str] = ()) -> None:
     # Also accept the name in the form in which the page shows it, because a user cannot type line breaks or invisible
     # characters.
     if form.get("confirm", "").strip() not in (name, name.strip(), plain_text(name)):
-        reason = f"nothing has changed. To confirm it, type its name: {name}"
+        reason = f"To confirm it, type its name: {name}"
         if losses and not is_from_page(form):
-            reason = f"nothing has changed. {' '.join(losses)} To accept that, add confirm={name}"
-        raise HttpError(HTTPStatus.BAD_REQUEST, reason)
+            reason = f"{' '.join(losses)} {reason}. A program must add confirm={name}"
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing has changed. {reason}")
 
 
 def confirmation(

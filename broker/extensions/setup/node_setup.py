@@ -242,7 +242,7 @@ class NodeSetup:
         self._held_back.update(outcome.held_back)
         for conflict in outcome.conflicts:
             logger.warning("the set-up differs from the cluster: %s", conflict)
-        for warning in outcome.warnings:
+        for warning in (*outcome.losses, *outcome.warnings):
             logger.warning("set-up: %s", warning)
         for note in outcome.notes:
             logger.info("set-up: %s", note)

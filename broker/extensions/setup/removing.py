@@ -13,7 +13,7 @@ from millstream.broker.client.users import describe_users
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.operations.access import AccessChange
 from millstream.broker.operations.settings import SettingsChange
-from millstream.broker.operations.topics import Deletion
+from millstream.broker.operations.topics import TopicDeletion
 from millstream.broker.setup.description import Setup
 from millstream.broker.wire.mirror_commands import DeleteMirror
 from millstream.protocol.config_numbers import ResourceType
@@ -51,6 +51,6 @@ def remove_settings(client: Client, image: MetadataImage, setup: Setup) -> None:
 def remove_topics(client: Client, image: MetadataImage, topics: Sequence[str]) -> None:
     """Delete these topics, and then all mirrors, which would create theirs again."""
     if topics:
-        Deletion(topics=topics).apply_all(client)
+        TopicDeletion(topics=topics).apply(client).require_complete()
     for name in image.mirrors:
         send_command(client, DeleteMirror(name), Outcome)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from itertools import chain
 from typing import Annotated
 
 import typer
@@ -20,12 +21,13 @@ REPORT = Report(say=say, warn=warn)
 def obtain_consent(*plans: Plan, yes: bool, option: str = "--yes") -> None:
     """Show the plans, and raise ClientError unless they get the highest consent that one of them needs.
 
-    `yes` says whether `option` was given. An acceptance is also read from the standard input of a script. Kafka's tools
-    put no question, because Apache Kafka's do not."""
+    `yes` says whether `option` was given. An acceptance is also read from the standard input of a script. A plan that
+    needs no consent shows only its notes. Kafka's tools put no question, because Apache Kafka's do not."""
     strictest = max(plans, key=lambda plan: plan.consent, default=None)
     if strictest is None or (current_tool() and strictest.consent is not Consent.ACCEPTANCE):
         return
-    say(*dict.fromkeys(sentence for plan in plans for sentence in plan.sentences))
+    sentences = [plan.sentences if plan.consent is not Consent.NONE else plan.notes for plan in plans]
+    say(*dict.fromkeys(chain.from_iterable(sentences)))
     if yes or strictest.consent is Consent.NONE:
         return
     if strictest.consent is Consent.QUESTION:

@@ -92,9 +92,9 @@ class ClusterClient:
 
     def delete_topic(self, topic: str) -> None:
         """Delete a topic with its records: `cluster.delete_topic("orders")`."""
-        from millstream.broker.operations.topics import Deletion
+        from millstream.broker.operations.topics import TopicDeletion
 
-        self._ask(Deletion(topics=[topic]).apply_all)
+        self._ask(lambda client: TopicDeletion(topics=[topic]).apply(client).require_complete())
 
     def produce(
         self,

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.groups import GroupDescription, find_group, list_groups
+from millstream.broker.client.lags import readable_lag
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
 from millstream.broker.client.share_groups import describe_queue, share_offsets
 from millstream.broker.health.groups import REBALANCING, start_text
@@ -86,7 +87,8 @@ def _lag(client: Client, name: str, topics: Sequence[str]) -> _Lag | None:
 def _unread(client: Client, positions: Mapping[TopicPartition, int | None]) -> dict[TopicPartition, int]:
     """Consumers need not commit beyond transaction markers and aborted records, so those do not count as a lag."""
     firsts, ends = first_offsets(client, positions), end_offsets(client, positions)
-    starts = {key: start for key, at in positions.items() if (start := max(at or 0, firsts[key])) < ends[key]}
+    lags = {key: readable_lag(range(firsts[key], ends[key]), position) for key, position in positions.items()}
+    starts = {key: offsets.start for key, offsets in lags.items() if offsets}
     stable = end_offsets(client, starts, read_committed=True)
 
     def has_records(key: TopicPartition) -> bool:

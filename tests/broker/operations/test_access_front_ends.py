@@ -1,6 +1,7 @@
 """Commands, the console and set-up files follow the same rules for users, ACLs and quotas."""
 
 import io
+import re
 import shlex
 from pathlib import Path
 
@@ -219,3 +220,43 @@ def test_kafkas_tools_accept_the_option_that_the_refusal_names(start, words):
 
     assert "add --yes" in site.command(words, "alice", code=1)
     assert NOBODY.capitalize() in site.command(f"{words} --yes", "alice")
+
+
+def test_every_front_end_says_who_loses_a_permission(start):
+    site = start()
+    said = site.command("acls create --allow User:alice --producer --consumer --topic orders --group billing")
+    assert f"Created {len(site.image.acls)} ACLs" in said and "no longer" not in said
+    loss, before = "alice can no longer write to orders.", site.access
+    acl = {"principal": "User:alice", "host": "*", "permission": "allow", "operation": "write"}
+
+    shown = site.console().submit("/access/acls/delete", **acl, resource="topic", pattern="literal", name="orders")
+
+    assert loss in shown.text
+    assert loss in site.command("acls delete --allow User:alice --topic orders --operation write --dry-run")
+    assert loss in site.apply("acls: [{deny: 'User:alice', operations: write, topics: orders}]", "--dry-run", code=3)
+    assert site.access == before
+
+
+def test_deleted_user_names_the_commands_that_remove_what_stays(start):
+    site = start()
+    site.command("acls create --allow User:alice --operation read --topic orders")
+    site.command("quotas set producer_byte_rate=1MB --user alice")
+    site.command("quotas set request_percentage=5 --user alice --client-defaults")
+    page = site.console().submit("/access/users/delete", name="alice").text
+
+    said = site.command("users delete alice")
+
+    for text in (page, said):
+        assert "inherit its 1 ACL: alice may read orders." in text and "producer_byte_rate=1000000" in text
+    for words in re.findall("`millstream ([^`]*)`", said):
+        site.command(words)
+    assert not site.image.acls and not site.image.client_quotas
+
+
+def test_consumer_describes_its_topic_without_the_settings(start):
+    site = start()
+    site.command("topics create orders")
+    site.command("acls create --allow User:alice --consumer --topic orders")
+
+    assert "settings of orders are not shown" in site.command("topics describe orders", "alice")
+    site.command("topics describe orders --under-min-isr-partitions", "alice", code=1)

@@ -185,13 +185,18 @@ def test_bounds_are_those_of_all_queues_that_look_the_same():
             assert skipped_and_repeated(range(first, end), before, after, Count(count, count)) == bounds
 
 
-def test_deletion_counts_only_the_unread_offsets_that_are_left(node, console, groups, topic):
-    node.create(topic, "abcd")
+def test_deletion_counts_the_lag_that_commands_and_pages_show(node, console, groups, topic, capfd):
+    node.create(topic, "abcd", partitions=2)
+    node.write(topic, "ef", partition=1)
     commit_offsets(node.client, topic, {(topic, 0): 0})
     node.delete_before(topic, 3)
+    expected = "has not read: 6, including 3 of deleted messages."
 
-    assert "has not read: 1." in console.submit(f"/groups/{topic}/delete").text
-    assert "has not read: 1." in groups("delete", topic)
+    assert run(["groups", "describe", topic, "--json", "-b", node.bootstrap]) == 0
+    assert json.loads(capfd.readouterr().out)[0]["lag"] == console.view(f"/groups/{topic}")["lag"] == 6
+    assert expected in console.submit(f"/groups/{topic}/delete").text
+    assert "has not read: 4, including 3" in groups("delete-offsets", topic, "-t", f"{topic}:0", "--dry-run")
+    assert expected in groups("delete", topic)
     assert find_group(node.client, topic) is None
 
 
@@ -280,7 +285,7 @@ def test_redrive_gives_back_only_the_jobs_that_its_plan_has_counted(node, topic)
 
     assert (plan.count, plan.accepted, plan.topics) == (2, 1, [topic])
     assert plan.notes == [f"1 record cannot be given back: {topic} has no offsets for topic {other}."]
-    assert (plan.apply(node.client).returned, node.read(topic)) == (1, "aba")
+    assert (plan.apply(node.client).done.returned, node.read(topic)) == (1, "aba")
 
 
 @pytest.mark.parametrize("second", ["command", "console"])

@@ -143,6 +143,28 @@ def test_file_counts_old_records_that_share_a_segment_with_new_ones(node, topic,
     assert bool(own(node, topic)) == (code == 0)
 
 
+def test_file_shows_the_risks_that_need_no_acceptance(node, topic, apply):
+    filled(node, topic)
+    entry = "{partitions: 2, settings: {unclean.leader.election.enable: true}}"
+
+    for said in (apply(entry, "--dry-run", code=3), apply(entry)):
+        assert "not in sync can become leader" in said and "Most keys get another partition" in said
+    assert "Warning" not in apply(entry)
+
+
+@pytest.mark.parametrize(("policy", "is_noted"), [("compact", True), ("compact,delete", False)])
+def test_retention_without_effect_gets_a_note(node, topic, console, command, apply, policy, is_noted):
+    node.create(topic, configs={"cleanup.policy": policy})
+    page = {"name": "retention.ms", "value": "10d", "shown": ""}
+
+    for said in (
+        command("configs", "alter", "topic", topic, "--set", "retention.ms=8d", typed=""),
+        apply("{settings: {retention.ms: 9d}}"),
+        console.warnings(f"/topics/{topic}/settings", **page),
+    ):
+        assert ("retention.ms deletes nothing" in said) == is_noted
+
+
 def test_file_changes_the_harmless_settings_beside_a_deleting_one(node, topic, apply):
     filled(node, topic)
 
@@ -172,7 +194,7 @@ def test_nobody_strands_the_values_of_a_compacted_topic_by_accident(node, topic,
 
     assert "even after a tombstone" in command("topics", "alter", topic, "-p", 2, code=1)
     assert "even after a tombstone" in console.submit(f"/topics/{topic}/partitions", partitions=2).text
-    assert "keys would move" in console.refusal(f"/topics/{topic}/partitions", {"partitions": 2})[1]
+    assert "would move to other partitions" in console.refusal(f"/topics/{topic}/partitions", {"partitions": 2})[1]
     assert "would move its keys" in apply("{partitions: 2}", code=3)
     assert node.client.partitions(topic) == [0]
 
@@ -193,11 +215,12 @@ def test_deletion_counts_only_the_records_that_the_topic_still_has(node, topic, 
     node.create(topic, "abcdefgh")
     commit_offsets(node.client, topic, {(topic, 0): 1})
     node.client.send_to_any(delete_records_request({(topic, 0): 6}, timeout_ms=9999), DeleteRecordsResponse)
+    expected = f"Offsets in its 1 partition: 2. Offsets that {topic} has not finished: 7, including 5 of deleted"
 
-    assert "Offsets in its 1 partition: 2." in command("topics", "delete", topic, typed="no\n", code=1)
+    assert expected in command("topics", "delete", topic, typed="no\n", code=1).replace("\n", " ")
     shown = console.submit(f"/topics/{topic}/delete")
 
-    assert f"Offsets in its 1 partition: 2. Offsets that {topic} has not finished: 2." in shown.text
+    assert expected in shown.text
     assert shown.confirm(confirm=topic) == CHANGED
 
 
@@ -208,3 +231,14 @@ def test_topic_is_deleted_without_a_question(node, topic, command, records, type
     said = command("topics", "delete", topic, typed=typed)
 
     assert f"Deleted: {topic}" in said and ("partition: 3." in said) == bool(records)
+
+
+@pytest.mark.parametrize("words", [("topics", "delete"), ("topics", "empty")])
+@pytest.mark.parametrize("unsent_offset", [1, None])
+def test_deletion_names_the_records_that_a_mirror_has_not_sent(node, topic, command, words, unsent_offset):
+    node.create(topic, "abc")
+    node.services.partitions.find_unsent_with(lambda log: unsent_offset if log.topic == topic else None)
+
+    said = command(*words, topic, "--yes")
+
+    assert ("not known to be sent: 2." in said) == ("mirror sends" in said) == (unsent_offset is not None)

@@ -12,11 +12,10 @@ from millstream.broker.client.quotas import ENTITY_TYPES
 from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, describe_users
 from millstream.broker.extensions.console.access.permissions import AclView, all_acls, plan_change, required
 from millstream.broker.extensions.console.confirmation import (
-    Effect,
     Form,
     Unchanged,
-    confirm,
     is_from_page,
+    obtain_consent,
     require_name,
 )
 from millstream.broker.extensions.console.gateway.visitor import Visitor
@@ -25,7 +24,7 @@ from millstream.broker.extensions.console.rendering.layout import spaced
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.access import AccessChange
 from millstream.broker.security import ALTER_CLUSTER, SCRAM_MECHANISMS
-from millstream.broker.text.printing import count_text
+from millstream.broker.text.amounts import plain_byte_rate
 from millstream.protocol.messages.quotas import DescribeClientQuotasRequest
 from millstream.protocol.messages.scram import DescribeUserScramCredentialsRequest
 
@@ -106,9 +105,7 @@ async def change_user(visitor: Visitor, form: Form) -> None:
     name, password = required(form, "name"), required(form, "password")
     credentials = [Credential(mechanism, ITERATIONS_DEFAULT, password) for mechanism in SCRAM_MECHANISMS]
     plan = await plan_change(visitor, form, AccessChange(passwords={name: credentials}))
-    if is_from_page(form) and name in visitor.view.password_users():
-        losses = [f"{name} exists. Clients with its present SCRAM password can no longer log in."]
-        confirm(form, Effect(title=f"Replace the password of {name}", button="Replace", losses=losses))
+    obtain_consent(form, plan, "Replace", title=f"Replace the password of {name}")
     await run_operation(visitor, plan.apply)
 
 
@@ -116,16 +113,9 @@ async def delete_user(visitor: Visitor, form: Form) -> None:
     name = required(form, "name")
     if not (mechanisms := (await run_operation(visitor, describe_users)).get(name)):
         raise HttpError(HTTPStatus.NOT_FOUND, f"there is no user {name}")
-    acls = visitor.view.whole(ALTER_CLUSTER).acls
+    visitor.require(ALTER_CLUSTER)
     plan = await plan_change(visitor, form, AccessChange(deleted_mechanisms={name: list(mechanisms)}))
-    if is_from_page(form):
-        count = sum(acl.principal == f"User:{name}" for acl in acls)
-        losses = [
-            "You can no longer log in." if name == visitor.user else f"Clients can no longer log in as {name}.",
-            f"Its quotas and its {count_text(count, 'permission')} stay, and apply to a new user with this name.",
-            *plan.losses,
-        ]
-        confirm(form, Effect(title=f"Delete the user {spaced(name)}", button="Delete", losses=losses, name=name))
+    obtain_consent(form, plan, "Delete", title=f"Delete the user {spaced(name)}", name=name)
     # A program may leave out the field `confirm`.
     if "confirm" in form:
         require_name(form, name)
@@ -138,7 +128,7 @@ async def change_quota(visitor: Visitor, form: Form) -> None:
     Without the field `value`, the quota is removed."""
     key, text = required(form, "quota").strip(), form.get("value", "0").strip()
     try:
-        value = float(text.replace(",", "") if _GROUPED.fullmatch(text) else text)
+        value = float(text.replace(",", "") if _GROUPED.fullmatch(text) else plain_byte_rate(key, text))
     except ValueError:
         reason = 'value must be a number. To remove the quota, choose "Remove", or leave out the field value'
         raise HttpError(HTTPStatus.BAD_REQUEST, reason) from None

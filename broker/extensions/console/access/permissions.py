@@ -6,20 +6,25 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum
+from functools import partial
 from http import HTTPStatus
 from typing import TypeVar
 
 from millstream.broker.client.acls import only, row_of
 from millstream.broker.client.client import Client
-from millstream.broker.extensions.console.access.permission_loss import acl_changes
-from millstream.broker.extensions.console.access.permission_sentences import acls_of, sentence_of
-from millstream.broker.extensions.console.confirmation import Effect, Form, Unchanged, confirm, is_from_page
+from millstream.broker.extensions.console.confirmation import (
+    Form,
+    Unchanged,
+    is_from_page,
+    obtain_consent,
+)
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.parameters import is_checked, one_of
-from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.network.http import HttpError
-from millstream.broker.operations.access import AccessChange, LikelyMistake, plan_access
+from millstream.broker.operations.access import AccessChange, LikelyMistake, plan_access, with_effects
+from millstream.broker.operations.permission_loss import acl_changes
+from millstream.broker.operations.permission_sentences import acls_of, sentence_of
 from millstream.broker.security import (
     ALTER_CLUSTER,
     DESCRIBE_CLUSTER,
@@ -31,8 +36,6 @@ from millstream.broker.security import (
     word_of,
 )
 from millstream.broker.text.printing import with_full_stop
-
-_PARTIAL = "There may be more changes: not all topics and users were examined"
 
 Number = TypeVar("Number", bound=IntEnum)
 
@@ -73,8 +76,8 @@ async def acl_details(visitor: Visitor, form: Form) -> AclDetails:
     """The ACL that `form` names, and which permissions would change if it were deleted. Raises HttpError."""
     acls, acl = visitor.view.whole(DESCRIBE_CLUSTER).acls, _acl_of(form)
     _require_existing(visitor, acl, acls)
-    changes = await acl_changes(visitor, acls - {acl})
-    return AclDetails(_acl_view(acl), [*changes.lost, *changes.gained, *([_PARTIAL] if changes.is_partial else [])])
+    changes = await run_operation(visitor, partial(acl_changes, created=[], deleted=[only(acl)]))
+    return AclDetails(_acl_view(acl), changes.sentences if changes else [])
 
 
 def _require_existing(visitor: Visitor, acl: Acl, acls: frozenset[Acl]) -> None:
@@ -119,7 +122,7 @@ async def _change(visitor: Visitor, form: Form, created: Sequence[Acl], deleted:
             _require_existing(visitor, deleted, before)
         if after == before:
             raise Unchanged("this permission exists already")
-        confirm(form, await _effect(visitor, plan, after, deleted))
+        obtain_consent(form, plan, "Change the permissions")
     await run_operation(visitor, plan.apply)
 
 
@@ -130,31 +133,13 @@ async def plan_change(visitor: Visitor, form: Form, change: AccessChange) -> Acc
 
     def plan(client: Client) -> AccessChange:
         try:
-            return plan_access(client, change, checks_acls=checks_names, checks_users=checks_users)
+            planned = plan_access(client, change, checks_acls=checks_names, checks_users=checks_users)
         except LikelyMistake as error:
             escape = "If you mean it, use the command line with --as-written, or send the field as_written=true"
             raise LikelyMistake(f"{with_full_stop(str(error))} {escape}") from None
+        return with_effects(client, planned, visitor.user) if is_from_page(form) else planned
 
     return await run_operation(visitor, plan)
-
-
-async def _effect(visitor: Visitor, plan: AccessChange, after: frozenset[Acl], deleted: Acl | None) -> Effect | None:
-    """None if the change only allows more."""
-    created = plan.created_acls
-    changes = await acl_changes(visitor, after)
-    if not (deleted or changes.lost or plan.losses) and all(acl.effect is AclEffect.ALLOW for acl in created):
-        return None
-    steps = [
-        *([f'delete "{sentence_of(deleted)}"'] if deleted else []),
-        *[f'add "{sentence_of(acl)}"' for acl in created],
-    ]
-    return Effect(
-        title=as_sentence(", and ".join(steps)).removesuffix("."),
-        button="Change the permissions",
-        losses=[*(f"{each}." for each in (*changes.lost, *changes.gained)), *plan.losses],
-        counts=[] if changes.lost or changes.is_partial else ["No user loses a present permission."],
-        notes=[f"{_PARTIAL}."] if changes.is_partial else [],
-    )
 
 
 def _acl_of(form: Form) -> Acl:

@@ -14,12 +14,12 @@ from typing import Any, Literal, TypeVar
 
 from millstream.broker.client.sizes import topic_size
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.extensions.console.access.permission_sentences import sentence_of
 from millstream.broker.extensions.console.gateway.partition_logs import LogReader, PartitionLogs
 from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_SIZES
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.topics.retention import Retention, topic_retention
 from millstream.broker.metadata import NO_LEADER, TopicImage
+from millstream.broker.operations.permission_sentences import sentence_of
 from millstream.broker.security import DESCRIBE_CLUSTER, AclFilter, Operation, Resource
 from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.messages.acls import MATCH

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
 
-from millstream.broker.config import BrokerConfig, parse_super_users, topic_value
+from millstream.broker.config import BrokerConfig, topic_value
 from millstream.broker.config.definition import Value
 from millstream.broker.config.describe import DescribedConfig, describe_topic, with_default_min_isr
 from millstream.broker.event_loop.slices import Steps
@@ -16,7 +16,6 @@ from millstream.broker.extensions.console.gateway.permissions import (
     DESCRIBE_TOPIC_SETTINGS,
     Permissions,
 )
-from millstream.broker.extensions.http_logins import plain_users
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import NO_LEADER, BrokerRegistration, MetadataImage, TopicImage
 from millstream.broker.network.http import HttpError
@@ -24,8 +23,6 @@ from millstream.broker.security import (
     ALTER_CLUSTER,
     DESCRIBE_CLUSTER,
     DESCRIBE_TOPIC,
-    AuditLog,
-    Authorizer,
     Permission,
     Resource,
 )
@@ -129,20 +126,6 @@ class ClusterView:
         self._permissions.require(ALTER_CLUSTER_SETTINGS)
         image = self._services.metadata.image
         return image.default_broker_configs() if node_id is None else image.broker_configs(node_id)
-
-    def password_users(self) -> set[str]:
-        """The users who can log in to the console."""
-        stored = {user for _, user in self.whole(ALTER_CLUSTER).scram_credentials}
-        return stored.union(*plain_users(self._services.config))
-
-    def new_authorizer(self) -> Authorizer:
-        """An authorizer with the settings of this node and without ACLs, to try out a change."""
-        config = self._services.config
-        return Authorizer(
-            AuditLog(self._services.clock),
-            super_users=parse_super_users(config.super_users),
-            allow_if_no_acl=config.allow_everyone_if_no_acl_found,
-        )
 
     def is_stable_here(self, topic: str, index: int) -> bool:
         """Whether this node leads the partition, and knows without a read that no transaction holds it back."""

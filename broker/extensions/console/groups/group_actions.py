@@ -16,7 +16,7 @@ from millstream.broker.extensions.console.confirmation import (
     confirm,
     effect_of,
     is_from_page,
-    require_name,
+    obtain_consent,
 )
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.groups.group_views import GroupView
@@ -151,11 +151,7 @@ def rest_line(count: int, what: str) -> Html | None:
 
 async def delete_group(visitor: Visitor, group: GroupView, form: Form) -> None:
     plan = await run_operation(visitor, partial(plan_deletion, group=group.group), TIMEOUT_S)
-    if is_from_page(form):
-        # The name is typed in the confirmation, so there must be one.
-        losses = plan.losses or ["No offsets of the group were found."]
-        confirm(form, effect_of(plan, "Delete", losses=losses, name=group.group))
-    require_name(form, group.group)
+    obtain_consent(form, plan, "Delete", losses=plan.losses or ["No offsets of the group were found."])
     await run_operation(visitor, plan.apply, TIMEOUT_S)
 
 
@@ -166,6 +162,5 @@ async def forget_topic(visitor: Visitor, group: GroupView, form: Form) -> None:
         reason = f"group {group.group} has no offsets of a topic {name}, so nothing has changed"
         raise HttpError(HTTPStatus.BAD_REQUEST, reason)
     plan = await run_operation(visitor, partial(plan_deletion, group=group.group, topics={name: None}), TIMEOUT_S)
-    if is_from_page(form) and plan.losses:
-        confirm(form, effect_of(plan, "Forget the topic"))
+    obtain_consent(form, plan, "Forget the topic")
     await run_operation(visitor, plan.apply, TIMEOUT_S)

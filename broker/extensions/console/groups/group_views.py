@@ -195,12 +195,10 @@ class GroupReader:
         behind = await self._slices.run(_furthest_behind(found, ends))
         return HighestLags(await self._summaries(behind, ends))
 
-    async def of_topic(self, visitor: Visitor, topic: str, stored: Mapping[TopicPartition, range] = {}) -> TopicGroups:
-        """With the `stored` offsets of the partitions, a lag leaves out the records that are deleted already."""
+    async def of_topic(self, visitor: Visitor, topic: str) -> TopicGroups:
         notes = [] if visitor.may(DESCRIBE_GROUP, "*") else ["Groups that you may not describe are not listed."]
         found = await self._find(visitor, "", None, notes)
         readers = await self._slices.run(_readers_of(found, topic))
-        readers = [replace(each, offsets=each.offsets.within(stored)) for each in readers] if stored else readers
         return TopicGroups(await self._summaries(*await self._complete(readers)), notes)
 
     async def find(self, visitor: Visitor, name: str, notes: list[str] | None = None) -> GroupView:

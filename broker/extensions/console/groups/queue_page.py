@@ -185,7 +185,7 @@ class Redriver:
             plan = await run_operation(visitor, count, CLIENT_TIMEOUT_S)
             # The confirmation posts the number that it has shown, so jobs that fail meanwhile stay.
             confirm({**form, "count": str(plan.count)}, await _redrive_effect(visitor, plan, groups))
-        outcome = await run_operation(visitor, plan.apply, CLIENT_TIMEOUT_S)
+        outcome = (await run_operation(visitor, plan.apply, CLIENT_TIMEOUT_S)).done
         returned, refused = outcome.returned, [reason for _, reason in outcome.refused]
         if refused:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"given back: {returned}, refused: {len(refused)}. {refused[0]}")

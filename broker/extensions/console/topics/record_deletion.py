@@ -8,16 +8,15 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
 from http import HTTPStatus
+from typing import Any
 
 from millstream.broker.client.client import Client
 from millstream.broker.extensions.console.confirmation import (
-    Effect,
     Unchanged,
-    confirm,
     effect_of,
     is_from_page,
+    obtain_consent,
     preview_page,
-    require_name,
 )
 from millstream.broker.extensions.console.gateway.permissions import DELETE_RECORDS
 from millstream.broker.extensions.console.gateway.visitor import Visitor
@@ -49,7 +48,7 @@ from millstream.broker.network.http import HttpError
 from millstream.broker.operations.record_deletion import (
     END,
     BeyondEnd,
-    Deletion,
+    RecordDeletion,
     plan_deletion,
     plan_deletion_before,
     result_text,
@@ -93,13 +92,13 @@ class DeletionView:
     is_everything: bool
 
     @classmethod
-    def of(cls, plan: Deletion, topic: str) -> DeletionView:
+    def of(cls, plan: RecordDeletion, topic: str) -> DeletionView:
         lost = [LostRecords(index, cut.first, cut.before) for (_, index), cut in plan.cuts.items()]
         emptied = [index for (_, index), cut in plan.cuts.items() if cut.before == cut.end]
         return cls(topic, lost, plan.notes, emptied, plan.is_everything)
 
 
-async def preview_deletion(visitor: Visitor, topic: TopicImage, parameters: Mapping[str, str]) -> Deletion:
+async def preview_deletion(visitor: Visitor, topic: TopicImage, parameters: Mapping[str, str]) -> RecordDeletion:
     """The plan for the fields `before`, `time`, `offset` and `partition`. Raises HttpError."""
     visitor.require(DELETE_RECORDS, topic.name)
     before = one_of(parameters, "before", CHOICES, Before.END)
@@ -111,7 +110,7 @@ async def preview_deletion(visitor: Visitor, topic: TopicImage, parameters: Mapp
     only = whole_number(parameters, "partition")
     led, notes = _with_leader(topic, range(len(topic.partitions)) if only is None else [only])
 
-    def make_plan(client: Client) -> Deletion:
+    def make_plan(client: Client) -> RecordDeletion:
         try:
             if before is Before.TIME:
                 return plan_deletion_before(client, led, limit or 0)
@@ -135,13 +134,14 @@ async def delete_messages(visitor: Visitor, topic: TopicImage, form: Mapping[str
     offsets = json_field(form, "offsets", dict[Index, Offset], '{"0": 120, "1": 99}')
     led, notes = _with_leader(topic, sorted(offsets))
     plan = await run_operation(visitor, partial(_planned, offsets={one: offsets[one[1]] for one in led}), TIMEOUT_S)
-    if is_from_page(form):
-        if not plan.cuts and not notes:
-            raise Unchanged("these messages are deleted already")
-        confirm(form, _effect(replace(plan, notes=notes), topic, offsets))
-    require_name(form, topic.name)
-    cuts, failures = await run_operation(visitor, plan.apply, TIMEOUT_S)
-    if notes := [*notes, *[as_sentence(each.message) for each in failures]]:
+    if is_from_page(form) and not plan.cuts and not notes:
+        raise Unchanged("these messages are deleted already")
+    plan = replace(plan, notes=notes, topics=[topic.name])
+    obtain_consent(form, plan, **_appearance(plan, topic, offsets))
+    result = await run_operation(visitor, plan.apply, TIMEOUT_S)
+    cuts = result.done
+    reasons = [error.message if isinstance(error, KafkaError) else str(error) for error in result.failures]
+    if notes := [*notes, *map(as_sentence, reasons)]:
         raise HttpError(HTTPStatus.BAD_REQUEST, " ".join([*notes, result_text(cuts)]))
     return result_text(cuts)
 
@@ -155,7 +155,7 @@ def _with_leader(topic: TopicImage, indexes: Sequence[int]) -> tuple[list[TopicP
     return led, [f"Without a leader: partition{'s' if others[1:] else ''} {name_some(others)}."] if others else []
 
 
-def _planned(client: Client, offsets: Mapping[TopicPartition, int]) -> Deletion:
+def _planned(client: Client, offsets: Mapping[TopicPartition, int]) -> RecordDeletion:
     try:
         return plan_deletion(client, offsets)
     except BeyondEnd as error:
@@ -178,24 +178,23 @@ def refused_deletion_page(topic: TopicImage, typed: Mapping[str, str], reason: s
     return refused_page(f"Delete messages of {topic.name}", reason, form, address("topics", topic.name))
 
 
-def deletion_page(plan: Deletion, topic: TopicImage) -> Html:
+def deletion_page(plan: RecordDeletion, topic: TopicImage) -> Html:
     offsets = {index: cut.before for (_, index), cut in plan.cuts.items()}
     target = address("topics", topic.name, "deletion") if offsets else None
     fields = {"offsets": json.dumps(offsets)}
-    return preview_page(_effect(plan, topic, offsets), target, fields, address("topics", topic.name))
+    effect = effect_of(plan, name=topic.name, **_appearance(plan, topic, offsets))
+    return preview_page(effect, target, fields, address("topics", topic.name))
 
 
-def _effect(plan: Deletion, topic: TopicImage, offsets: Mapping[int, int]) -> Effect:
+def _appearance(plan: RecordDeletion, topic: TopicImage, offsets: Mapping[int, int]) -> dict[str, Any]:
     """The `offsets` fix which records are lost, so later ones do not change the effect."""
     rows = [
         (index, number(before - first), number(first), number(before - 1))
         for (_, index), (first, before, _) in plan.cuts.items()
     ]
-    return effect_of(
-        plan,
-        "Delete the messages",
-        title=f"Delete messages of {topic.name}",
-        basis=[topic.topic_id.hex(), offsets],
-        details=table(("Partition", "#Offsets", "#First one", "#Last one"), rows) if rows else None,
-        name=topic.name,
-    )
+    return {
+        "button": "Delete the messages",
+        "title": f"Delete messages of {topic.name}",
+        "basis": [topic.topic_id.hex(), offsets],
+        "details": table(("Partition", "#Offsets", "#First one", "#Last one"), rows) if rows else None,
+    }

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from millstream.broker.client.configs import Alterations
 from millstream.broker.extensions.console.cluster.cluster_views import SettingView
-from millstream.broker.extensions.console.confirmation import Form, Unchanged, confirm, effect_of
+from millstream.broker.extensions.console.confirmation import Form, Unchanged, obtain_consent
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.rendering.html import Html, element
@@ -24,6 +24,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     titled,
 )
 from millstream.broker.network.http import HttpError
+from millstream.broker.operations.plan import SILENT, Report
 from millstream.broker.operations.settings import SettingsChange, plan_settings
 from millstream.broker.text.amounts import plain_duration
 from millstream.protocol.config_numbers import ResourceType
@@ -56,24 +57,27 @@ class SettingChange:
         if own.get(self.name) == (self.value and self.value.strip()):
             raise Unchanged(f"{self.name} has this value already")
 
-    async def send(self, visitor: Visitor, warn: Callable[[str], None] | None = None) -> None:
+    async def send(self, visitor: Visitor, report: Report = SILENT) -> None:
         change = SettingsChange(kind=self.kind, resource=self.resource, alterations=self._alterations())
-        await run_operation(visitor, partial(change.apply, warn=warn))
+        await run_operation(visitor, partial(change.apply, report=report))
 
-    async def confirm(self, visitor: Visitor, form: Form, place: str, inherited: Mapping[str, str] = {}) -> None:
-        """Raises Unconfirmed unless `form` confirms the losses. `place` says where the setting changes."""
+    async def confirm(
+        self, visitor: Visitor, form: Form, place: str, inherited: Mapping[str, str] = {}
+    ) -> Sequence[str]:
+        """Raises Unconfirmed unless `form` confirms the losses. `place` says where the setting changes.
+
+        Returns the notes that no confirmation has shown."""
         plan = await run_operation(
             visitor,
             lambda client: plan_settings(client, self.kind, self.resource, self._alterations(), inherited=inherited),
         )
-        if not plan.losses:
-            return
         title = f"Change {self.name} {place}" if self.value else f"Use the default of {self.name} {place}"
         notes = list(plan.notes)
         if self.kind is ResourceType.BROKER and visitor.view.has_authorizer:
             notes.append("Topics whose settings you may not see are not listed.")
         ids = [topic.topic_id.hex() for name in plan.topics if (topic := visitor.view.topic(name))]
-        confirm(form, effect_of(plan, "Change the setting", title=title, notes=notes, basis=[self.value, ids]))
+        obtain_consent(form, plan, "Change the setting", title=title, notes=notes, basis=[self.value, ids])
+        return () if plan.losses else plan.notes
 
     def _alterations(self) -> Alterations:
         return Alterations(delete=[self.name]) if self.value is None else Alterations(set={self.name: self.value})

@@ -25,6 +25,7 @@ from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import Json, with_options
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say_no_effect, show_result, show_rows
+from millstream.broker.tools.cli.plans import DryRun
 from millstream.protocol.messages.acls import ANY, MATCH
 
 app = typer.Typer(
@@ -167,6 +168,7 @@ def create_acls(
     consumer: AsConsumer = False,
     pattern: Patterns = Pattern.LITERAL,
     as_written: AsWritten = False,
+    dry_run: DryRun = False,
     yes: Lockout = False,
     as_json: Json = False,
 ) -> None:
@@ -201,7 +203,9 @@ def create_acls(
         raise typer.BadParameter(
             f"--producer or --consumer needs no permission for this: name a --topic or --operation. {AS_WRITTEN}"
         )
-    change_access(client, AccessChange(created_acls=acls), as_written=as_written, yes=yes)
+    acls = list(dict.fromkeys(acls))  # both roles need DESCRIBE
+    change = AccessChange(created_acls=acls)
+    change_access(client, change, as_written=as_written, yes=yes, dry_run=dry_run, as_json=as_json)
     show_result({"created": len(acls)}, f"Created {counted(len(acls), 'ACL')}.", as_json=as_json)
 
 
@@ -239,6 +243,7 @@ def delete_acls(
         Pattern | None,
         typer.Option(case_sensitive=False, help=f"{_PATTERN_HELP} Default: literal, or any without a resource."),
     ] = None,
+    dry_run: DryRun = False,
     yes: Lockout = False,
     as_json: Json = False,
 ) -> None:
@@ -276,7 +281,7 @@ def delete_acls(
             raise typer.BadParameter("--producer or --consumer needs a --topic")
     else:
         filters = _filters(resources, whom, operation or (), pattern)
-    deleted = change_access(client, AccessChange(deleted_acls=filters), yes=yes)
+    deleted = change_access(client, AccessChange(deleted_acls=filters), yes=yes, dry_run=dry_run, as_json=as_json)
     show_rows(_unique(deleted), columns=COLUMNS, as_json=as_json, empty="No ACL matches. Nothing was deleted.")
 
 

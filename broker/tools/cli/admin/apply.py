@@ -10,7 +10,7 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.operations.settings import warn_of_settings
 from millstream.broker.setup import Change, SetupError, Target, apply_setup, plan_setup, read_setup
-from millstream.broker.setup.access import check_administrators
+from millstream.broker.setup.access import check_administrators, permission_losses
 from millstream.broker.setup.pruning import find_extras, prune
 from millstream.broker.setup.topics import accepting_loss
 from millstream.broker.text.printing import with_full_stop
@@ -62,8 +62,9 @@ def apply(
         reason = "schemas need the address of the registry: add --schema-registry URL, such as http://127.0.0.1:8081"
         raise SetupError(next(iter(setup.schemas.values())).place, reason)
     target, extras = Target.of(client, setup, schema_registry), find_extras(client, setup)
-    for loss in check_administrators(client, setup, list(extras.acls.values()) if prunes else ()):
-        warn(loss)
+    pruned = list(extras.acls.values()) if prunes else []
+    warn(*check_administrators(client, setup, pruned))
+    lost_permissions = permission_losses(client, setup, pruned)
     deletions, left = (extras.changes, []) if prunes else ([], extras.changes)
     made: list[Change] = []
 
@@ -87,11 +88,12 @@ def apply(
             raise
         for topic in dict.fromkeys(change.name for change in made if change.kind == "topic"):
             warn_of_settings(client, topic, warn)
-    warn(*outcome.warnings)
+    warnings = [*outcome.losses, *lost_permissions, *outcome.warnings]
+    warn(*warnings)
     if as_json:
         extra = [{"kind": each.kind, "name": each.name, "detail": each.detail} for each in left]
         found = {"changes": list(map(asdict, made)), "extra": extra, "conflicts": outcome.conflicts}
-        show_json({"dry_run": dry_run, **found, "notes": outcome.warnings + outcome.notes})
+        show_json({"dry_run": dry_run, **found, "notes": warnings + outcome.notes})
     else:
         for each in left:
             show(f"extra {each.kind} {each.name}: {each.detail}")

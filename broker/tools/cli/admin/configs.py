@@ -24,8 +24,8 @@ from millstream.broker.tools.cli.kafka_tools import configs_output
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool
 from millstream.broker.tools.cli.options import Json, Yes, parse_lists, parse_settings
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
-from millstream.broker.tools.cli.output import counted, say, show_result, show_rows, warn
-from millstream.broker.tools.cli.plans import ask_at_terminal
+from millstream.broker.tools.cli.output import counted, say, show_result, show_rows
+from millstream.broker.tools.cli.plans import REPORT, DryRun, obtain_consent, show_dry_run
 from millstream.protocol.config_numbers import ResourceType
 
 app = typer.Typer(
@@ -152,6 +152,7 @@ def alter(
     validate_only: Annotated[
         bool, typer.Option("--validate-only", help="Only check whether the change is valid.")
     ] = False,
+    dry_run: DryRun = False,
     yes: Yes = False,
     as_json: Json = False,
 ) -> None:
@@ -179,12 +180,14 @@ def alter(
     if not count:
         raise typer.BadParameter("no change given: use --set, --delete, --append or --subtract")
     plan = SettingsChange(kind=_TYPES[kind], resource=name, alterations=alterations)
-    if validate_only or not current_tool():
+    if validate_only or dry_run or not current_tool():
         plan = plan_settings(client, plan.kind, name, alterations)
-    if plan.losses and not current_tool():
-        ask_at_terminal(plan, yes=yes or validate_only)
+    if dry_run:
+        show_dry_run(plan, as_json=as_json)
+        return
+    obtain_consent(plan, yes=yes or validate_only)
     if not validate_only:
-        plan.apply(client, warn)
+        plan.apply(client, REPORT)
     if imitated_tool() and not validate_only:
         configs_output.show_altered_resource(_TYPES[kind], name)
         return

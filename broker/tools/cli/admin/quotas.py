@@ -10,12 +10,14 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable, describe_quotas
 from millstream.broker.operations.access import AccessChange
+from millstream.broker.text.amounts import plain_byte_rate
 from millstream.broker.tools.cli.admin.access_changes import AsWritten, change_access
 from millstream.broker.tools.cli.kafka_tools import configs_output
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import Json, parse_settings, with_options
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say, show_result, show_rows
+from millstream.broker.tools.cli.plans import DryRun
 from millstream.protocol import KafkaError
 
 app = typer.Typer(
@@ -91,6 +93,7 @@ def set_quotas(
     ],
     entity: Entity,
     as_written: AsWritten = False,
+    dry_run: DryRun = False,
     as_json: Json = False,
 ) -> None:
     """Set quotas for a user, a client id or both, or for an IP address. They apply to each broker.
@@ -98,12 +101,12 @@ def set_quotas(
     \b
     Examples:
       millstream quotas set producer_byte_rate=1048576 --user alice
-      millstream quotas set consumer_byte_rate=10485760 --user-defaults --client reports
+      millstream quotas set consumer_byte_rate=10MB --user-defaults --client reports
       millstream quotas set connection_creation_rate=10 --ip-defaults
     """
     values = parse_settings(_items(quotas), option="QUOTA=VALUE")
-    changes = {key: _number(value) for key, value in values.items()}
-    _alter(client, entity, changes, as_written=as_written)
+    changes = {key: _number(plain_byte_rate(key, value)) for key, value in values.items()}
+    _alter(client, entity, changes, as_written=as_written, dry_run=dry_run, as_json=as_json)
     show_result({"set": len(changes)}, f"Set {counted(len(changes), 'quota')}.", as_json=as_json)
 
 
@@ -113,6 +116,7 @@ def delete_quotas(
     client: Client,
     quotas: Annotated[list[str], typer.Argument(metavar="QUOTA", help="The quotas to delete.")],
     entity: Entity,
+    dry_run: DryRun = False,
     as_json: Json = False,
 ) -> None:
     """Delete quotas of a user, a client id or both, or of an IP address.
@@ -123,7 +127,7 @@ def delete_quotas(
     """
     changes = dict.fromkeys(_items(quotas))
     absent = _absent(client, entity, list(changes))
-    _alter(client, entity, changes)
+    _alter(client, entity, changes, dry_run=dry_run, as_json=as_json)
     for key in absent:
         say(f"{key} was not set here. `millstream quotas list` shows all quotas, also the defaults.")
     count = len(changes) - len(absent)
@@ -139,10 +143,20 @@ def _absent(client: Client, entity: Entity, keys: Sequence[str]) -> list[str]:
     return [key for key in keys if key not in found.get(comparable(entity), {})]
 
 
-def _alter(client: Client, entity: Entity, changes: Mapping[str, float | None], *, as_written: bool = False) -> None:
+def _alter(
+    client: Client,
+    entity: Entity,
+    changes: Mapping[str, float | None],
+    *,
+    as_written: bool = False,
+    dry_run: bool,
+    as_json: bool,
+) -> None:
     if not entity:
         raise typer.BadParameter("name a user, a client id or an IP address, such as --user alice")
-    change_access(client, AccessChange(quotas={entity: changes}), as_written=as_written)
+    change_access(
+        client, AccessChange(quotas={entity: changes}), as_written=as_written, dry_run=dry_run, as_json=as_json
+    )
     if imitated_tool():
         configs_output.show_altered_quotas(entity)
 
@@ -156,7 +170,7 @@ def _number(text: str) -> float:
     try:
         return float(text)
     except ValueError:
-        raise typer.BadParameter(f"{text!r} is not a number. Write rates in bytes, such as 1048576") from None
+        raise typer.BadParameter(f"{text!r} is not a number. Write a rate as 1048576, 1MiB or 1MB") from None
 
 
 def _rows(quotas: Mapping[Entity, Mapping[str, float]]) -> Iterator[dict[str, object]]:

@@ -21,11 +21,10 @@ from millstream.broker.operations.transactions import (
 )
 from millstream.broker.text.topic_names import TRANSACTION_STATE, name_partitions
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_if_incomplete
-from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import Json, Yes
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, partition_names, say, show_json, show_result, show_rows, warn
-from millstream.broker.tools.cli.plans import ask_at_terminal
+from millstream.broker.tools.cli.plans import REPORT, DryRun, obtain_consent, show_dry_run
 from millstream.protocol import TopicPartition
 
 app = typer.Typer(
@@ -189,6 +188,7 @@ def abort(
     accept_loss: Annotated[
         bool, typer.Option("--accept-loss", help="Abort it in this partition although it may be committed in others.")
     ] = False,
+    dry_run: DryRun = False,
     yes: Yes = False,
     as_json: Json = False,
 ) -> None:
@@ -207,9 +207,11 @@ def abort(
         )
     except MayBeCommitted as error:
         raise ClientError(f"{error}. To abort it anyway, add --accept-loss") from None
-    if not current_tool():
-        ask_at_terminal(plan, yes=yes or accept_loss)
-    plan.apply(client)
+    if dry_run:
+        show_dry_run(plan, as_json=as_json)
+        return
+    obtain_consent(plan, yes=yes or accept_loss)
+    plan.apply(client, REPORT)
     found = plan.found
     producer_id, place = found.producer.producer_id, "all its partitions" if found.known else f"{topic}-{partition}"
     show_result(

@@ -20,9 +20,10 @@ from millstream.broker.text.files import TextFileError, decode_text
 from millstream.broker.tools.cli.admin.access_changes import AsWritten, Lockout, change_access
 from millstream.broker.tools.cli.kafka_tools import configs_output
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
-from millstream.broker.tools.cli.options import Json
+from millstream.broker.tools.cli.options import Json, Yes
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import say, say_no_effect, show_rows
+from millstream.broker.tools.cli.plans import DryRun
 
 app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="List, add and delete SCRAM users.")
 
@@ -90,6 +91,8 @@ def set_password(
         ),
     ] = None,
     as_written: AsWritten = False,
+    dry_run: DryRun = False,
+    yes: Yes = False,
 ) -> None:
     """Add a user, or change the password.
 
@@ -105,12 +108,21 @@ def set_password(
       millstream users set alice
       millstream users set admin --data /var/lib/millstream < password.txt
     """
-    password = _read_password(user)
+    if dry_run and data is not None:
+        raise typer.BadParameter("it needs a running cluster, so leave out --data", param_hint="--dry-run")
+    password = "" if dry_run else _read_password(user)
     mechanisms = list(dict.fromkeys(mechanism or Mechanism))
     if data is not None:
         _write_first_users(data, user, password, mechanisms, iterations)
         return
-    _alter(client, user, set=[(each, iterations, password) for each in mechanisms], as_written=as_written)
+    _alter(
+        client,
+        user,
+        set=[(each, iterations, password) for each in mechanisms],
+        as_written=as_written,
+        yes=yes,
+        dry_run=dry_run,
+    )
     say(f"User {user} can log in with {' and '.join(mechanisms)}.")
     if password != password.strip():
         say("The password begins or ends with a space.")
@@ -121,8 +133,12 @@ def set_password(
 
 
 @app.command("delete", cls=KafkaCommand)
-def delete_user(client: Client, user: User, mechanism: Mechanisms = None, yes: Lockout = False) -> None:
+def delete_user(
+    client: Client, user: User, mechanism: Mechanisms = None, dry_run: DryRun = False, yes: Lockout = False
+) -> None:
     """Delete the password of a user. Millstream closes its connections; Kafka does not.
+
+    Its ACLs and quotas stay. The command names them, and says how to remove them.
 
     \b
     Example:
@@ -130,7 +146,7 @@ def delete_user(client: Client, user: User, mechanism: Mechanisms = None, yes: L
     """
     if not mechanism:
         mechanism = [Mechanism(name) for name in describe_users(client, [user])[user]]
-    _alter(client, user, delete=mechanism, yes=yes)
+    _alter(client, user, delete=mechanism, yes=yes, dry_run=dry_run)
     say(f"User {user} can no longer log in with {' and '.join(mechanism)}.")
 
 
@@ -178,11 +194,12 @@ def _alter(
     delete: Sequence[Mechanism] = (),
     as_written: bool = False,
     yes: bool = False,
+    dry_run: bool = False,
 ) -> None:
     if not all(ITERATIONS_MIN <= iterations <= ITERATIONS_MAX for _, iterations, _ in set):
         raise typer.BadParameter(f"the iterations must be from {ITERATIONS_MIN} to {ITERATIONS_MAX}")
     change = AccessChange(passwords={user: [Credential(*each) for each in set]}, deleted_mechanisms={user: delete})
-    change_access(client, change, as_written=as_written or not set, yes=yes)
+    change_access(client, change, as_written=as_written or not set, yes=yes, dry_run=dry_run)
 
 
 def _read_password(user: str) -> str:

@@ -31,7 +31,7 @@ from millstream.broker.tools.cli.groups.redrive import redrive
 from millstream.broker.tools.cli.groups.reset_offsets import reset_offsets
 from millstream.broker.tools.cli.groups.selection import AllGroups, chosen_groups, require_complete
 from millstream.broker.tools.cli.kafka_tools import groups_output
-from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool
+from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, NamesOnly, Yes, parse_partitions
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import (
@@ -45,7 +45,7 @@ from millstream.broker.tools.cli.output import (
     show_result,
     show_rows,
 )
-from millstream.broker.tools.cli.plans import ask_at_terminal
+from millstream.broker.tools.cli.plans import REPORT, DryRun, obtain_consent, show_dry_run
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.groups import CONSUMER_PROTOCOL, SHARE_PROTOCOL, STREAMS_PROTOCOL
 
@@ -351,7 +351,12 @@ def _as_object(found: _Described, causes: list[Cause]) -> Row:
 
 @app.command("delete", cls=KafkaCommand)
 def delete(
-    client: Client, groups: Groups = None, all_groups: AllGroups = False, yes: Yes = False, as_json: Json = False
+    client: Client,
+    groups: Groups = None,
+    all_groups: AllGroups = False,
+    dry_run: DryRun = False,
+    yes: Yes = False,
+    as_json: Json = False,
 ) -> None:
     """Delete groups and their committed offsets. The groups must not have members.
 
@@ -361,7 +366,7 @@ def delete(
     Example:
       millstream groups delete billing
     """
-    deleted, failures = [], {}
+    deleted, failures, plans = [], {}, []
     chosen = chosen_groups(client, groups, all_groups=all_groups)
     for group in chosen.names:
         try:
@@ -369,9 +374,12 @@ def delete(
                 say(f"Left out a group: {group} has the progress of `millstream groups redrive`.")
                 continue
             plan = plan_deletion(client, group)
-            if not current_tool():
-                ask_at_terminal(plan, yes=yes)
-            plan.apply(client)
+            if dry_run:
+                describe_group(client, group)  # raises the error of a missing group
+                plans.append(plan)
+                continue
+            obtain_consent(plan, yes=yes)
+            plan.apply(client, REPORT)
             deleted.append(group)
         except KafkaError as error:
             failures[group] = error
@@ -379,7 +387,10 @@ def delete(
             if deleted:
                 say(f"Stopped at group {group}. Already deleted: {', '.join(deleted)}.")
             raise
-    if imitated_tool():
+    if dry_run:
+        show_dry_run(*plans, as_json=as_json)
+        raise_all(list(failures.values()))
+    elif imitated_tool():
         groups_output.show_deletions(deleted, failures)
     else:
         show_result({"deleted": deleted}, f"Deleted: {', '.join(deleted)}." if deleted else "", as_json=as_json)
@@ -392,6 +403,7 @@ def delete_committed_offsets(
     client: Client,
     group: Group,
     topic: Annotated[list[str], TOPIC_OPTION],
+    dry_run: DryRun = False,
     yes: Yes = False,
     as_json: Json = False,
 ) -> None:
@@ -405,13 +417,15 @@ def delete_committed_offsets(
     """
     plan = plan_deletion(client, group, parse_partitions(topic))
     wanted = plan.partitions or {}
-    if not current_tool():
-        ask_at_terminal(plan, yes=yes)
-    elif imitated_tool() and not plan.is_shared:
-        with groups_output.offset_deletion_shown(group, wanted):
-            plan.apply(client)
+    if dry_run:
+        show_dry_run(plan, as_json=as_json)
         return
-    plan.apply(client)
+    obtain_consent(plan, yes=yes)
+    if imitated_tool() and not plan.is_shared:
+        with groups_output.offset_deletion_shown(group, wanted):
+            plan.apply(client, REPORT)
+        return
+    plan.apply(client, REPORT)
     show_result(
         {"group": group, "deleted": wanted},
         f"Deleted the committed offsets of group {group} for {', '.join(topic)}.",

@@ -13,11 +13,12 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.share_groups import ShareOffset
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import show_result
+from millstream.broker.tools.cli.plans import REPORT, DryRun, show_dry_run
 
 Group = Annotated[str, typer.Argument(help="Name of the share group.")]
 
 
-def pause(client: Client, group: Group, as_json: Json = False) -> None:
+def pause(client: Client, group: Group, dry_run: DryRun = False, as_json: Json = False) -> None:
     """Deliver no more records to a share group, until `millstream groups resume`.
 
     Its members keep the records that they have. All others wait.
@@ -26,23 +27,27 @@ def pause(client: Client, group: Group, as_json: Json = False) -> None:
     Example:
       millstream groups pause thumbnails
     """
-    _change(client, group, paused=True, as_json=as_json)
+    _change(client, group, paused=True, dry_run=dry_run, as_json=as_json)
 
 
-def resume(client: Client, group: Group, as_json: Json = False) -> None:
+def resume(client: Client, group: Group, dry_run: DryRun = False, as_json: Json = False) -> None:
     """Let a paused share group continue.
 
     \b
     Example:
       millstream groups resume thumbnails
     """
-    _change(client, group, paused=False, as_json=as_json)
+    _change(client, group, paused=False, dry_run=dry_run, as_json=as_json)
 
 
-def _change(client: Client, group: str, *, paused: bool, as_json: bool) -> None:
+def _change(client: Client, group: str, *, paused: bool, dry_run: bool, as_json: bool) -> None:
     from millstream.broker.operations.queues import plan_pause  # imported late: loads all settings
 
-    plan_pause(client, group, paused=paused).apply(client)
+    plan = plan_pause(client, group, paused=paused)
+    if dry_run:
+        show_dry_run(plan, as_json=as_json)
+        return
+    plan.apply(client, REPORT)
     show_result({"group": group, "paused": paused}, f"{'Paused' if paused else 'Resumed'} {group}.", as_json=as_json)
 
 

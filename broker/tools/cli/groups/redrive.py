@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Annotated
 
 import typer
@@ -14,7 +15,8 @@ from millstream.broker.operations.dead_letters import DeadLetter
 from millstream.broker.operations.redrive_progress import Interrupted
 from millstream.broker.operations.redrives import Choice, Redrive, plan_redrive
 from millstream.broker.tools.cli.options import Json, parse_partitions
-from millstream.broker.tools.cli.output import counted, progress_bar, say, show_json, show_rows
+from millstream.broker.tools.cli.output import counted, progress_bar, raise_all, say, show_json, show_rows
+from millstream.broker.tools.cli.plans import REPORT, obtain_consent
 from millstream.protocol.config_numbers import ResourceType
 
 COLUMNS = {
@@ -76,7 +78,7 @@ def redrive(
     is_filtered = bool(topic) or key is not None or reason is not None
     empty = f"No dead letters of {group} match." if is_filtered else f"No dead letters of {group} are left."
     show_rows([_row(letter) for letter in plan.letters], columns=COLUMNS, as_json=as_json, empty=empty)
-    say(*plan.notes)
+    obtain_consent(plan, yes=True)  # the command is a dry run until --execute gives the consent
     if plan.accepted and not as_json:
         say(f"This was a dry run. To give back {counted(plan.accepted, 'record')}, add --execute.")
 
@@ -84,7 +86,8 @@ def redrive(
 def _give_back(client: Client, plan: Redrive, *, as_json: bool) -> None:
     """Raises ClientError if a record was refused, but only after all other records are written."""
     with progress_bar("Giving back", total=None) as advance:
-        outcome = plan.apply(client, advance)
+        result = plan.apply(client, replace(REPORT, advance=advance))
+    outcome = result.done
     _report(outcome.interrupted)
     refused = [_row(letter) | {"problem": problem} for letter, problem in outcome.refused]
     if as_json:
@@ -93,8 +96,7 @@ def _give_back(client: Client, plan: Redrive, *, as_json: bool) -> None:
         say(f"Redrove {counted(outcome.returned, 'record')}.")
         if refused:
             show_rows(refused, columns={**COLUMNS, "problem": "PROBLEM"}, as_json=False)
-    if refused:
-        raise ClientError(f"{counted(len(refused), 'record')} could not be given back")
+    raise_all(result.failures)
 
 
 def _queue_of(client: Client, group: str) -> str:

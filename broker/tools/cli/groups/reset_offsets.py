@@ -24,6 +24,7 @@ from millstream.broker.tools.cli.kafka_tools import groups_output
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, named_partitions, parse_partitions, with_options
 from millstream.broker.tools.cli.output import counted, partition_names, say, show, show_json, show_rows, warn
+from millstream.broker.tools.cli.plans import REPORT, obtain_consent
 
 COLUMNS = {"topic": "TOPIC", "partition": "PARTITION", "before": "BEFORE", "after": "AFTER"}
 DRY_RUN = "This was a dry run. To change the offsets, add --execute."
@@ -107,13 +108,15 @@ def reset_offsets(
     if not resets and not imitated_tool():
         raise ClientError("there is no group with offsets to reset")
     if execute:
+        for reset in resets:
+            reset.require_possible()
+    if execute or not export:
+        obtain_consent(*resets, yes=True)  # the command is a dry run until --execute gives the consent
+    if execute:
         _commit(client, resets)
     for group in (each.group for each in resets if each.is_new):
         outcome = "did not exist, and was created" if execute else "does not exist, and would be created"
         warn(f"group {group} {outcome} as a new group. If you meant another one, see `millstream groups list`")
-    if not imitated_tool() and (execute or not export):
-        for sentence in (sentence for each in resets for sentence in each.counts):
-            say(sentence)
     is_one = len(resets) == 1 and not all_groups
     if export:
         _export(resets, is_one=is_one, as_written=as_written)
@@ -187,11 +190,9 @@ def _report_missing_groups(stored: Iterable[str | None], chosen: Sequence[str]) 
 
 
 def _commit(client: Client, resets: Sequence[Reset]) -> None:
-    for reset in resets:
-        reset.require_possible()
     for done, reset in enumerate(resets):
         try:
-            reset.apply(client)
+            reset.apply(client, REPORT)
         except BaseException:
             if finished := [each.group for each in resets[:done]]:
                 say(f"Stopped at group {reset.group}. Already reset: {', '.join(finished)}.")

@@ -32,7 +32,6 @@ from millstream.broker.tools.cli.options import (
     NodeId,
     Throttle,
     Yes,
-    confirm,
     named_partitions,
     parse_nodes,
 )
@@ -50,7 +49,7 @@ from millstream.broker.tools.cli.partitions import checks as partition_checks
 from millstream.broker.tools.cli.partitions import reassignments
 from millstream.broker.tools.cli.partitions.moves import end_throttle, showing_progress
 from millstream.broker.tools.cli.partitions.sizes import sizes
-from millstream.broker.tools.cli.plans import obtain_consent, say_effect
+from millstream.broker.tools.cli.plans import REPORT, DryRun, obtain_consent, show_dry_run
 
 app = typer.Typer(
     cls=KafkaGroup,
@@ -258,6 +257,7 @@ def elect(
             help="For partitions without a leader: elect a replica that is not in sync. Records may be lost.",
         ),
     ] = False,
+    dry_run: DryRun = False,
     yes: Yes = False,
     as_json: Json = False,
 ) -> None:
@@ -273,21 +273,18 @@ def elect(
       millstream partitions elect-leaders orders:0 --unclean
     """
     plan = plan_election(client, named_partitions(client, partitions) if partitions else None, unclean=unclean)
-    say_effect(plan)
-    if plan.losses and not yes:
-        say(
-            f"These partitions have no leader: {', '.join(partition_names(plan.ends))}. The elected replicas may lack "
-            "acknowledged records, which are then lost permanently. If you can start a missing node again, do that "
-            "instead."
-        )
-        confirm(partition_checks.CONFIRMATION, otherwise="no leader was elected")
-    elected, failures = plan.apply(client)
+    if dry_run:
+        show_dry_run(plan, as_json=as_json)
+        return
+    obtain_consent(plan, yes=yes)
+    result = replace(plan, rewinds_groups=not imitated_tool()).apply(client, REPORT)
+    elected, failures = result.done.partitions, result.failures
     if as_json:
         show_json({"elected": partition_names(elected), "failed": [str(failure) for failure in failures]})
     elif elected:
         say(f"New leaders: {', '.join(partition_names(elected))}.")
     elif not failures:
         say("No partition needed another leader.")
-    for group, (topic, index), former, end in () if imitated_tool() else plan.rewind_groups(client, elected):
+    for group, (topic, index), former, end in result.done.rewound:
         say(f"Group {group} goes back from offset {former} to {end} in {topic}-{index}.")
     raise_all(failures)

@@ -9,10 +9,11 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
+from millstream.broker.operations.plan import Result
 from millstream.broker.operations.record_deletion import (
     END,
     Cut,
-    Deletion,
+    RecordDeletion,
     plan_deletion,
     plan_deletion_before,
     result_text,
@@ -23,7 +24,7 @@ from millstream.broker.tools.cli.options import Json, SchemaRegistry, Yes, named
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import raise_all, say, show_json, show_result, show_rows, warn
 from millstream.broker.tools.cli.partitions.reassignment_files import read_offsets
-from millstream.broker.tools.cli.plans import ask_always
+from millstream.broker.tools.cli.plans import REPORT, ask_always, obtain_consent
 from millstream.protocol import TopicPartition
 
 app = typer.Typer(
@@ -31,7 +32,6 @@ app = typer.Typer(
 )
 
 COLUMNS = {"topic": "TOPIC", "partition": "PARTITION", "before": "FIRST OFFSET", "after": "NEW", "records": "RECORDS"}
-CONFIRMATION = "delete records"
 
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would be deleted.")]
 
@@ -147,18 +147,19 @@ def empty(
     _delete(client, plan, dry_run=dry_run, yes=yes, as_json=as_json)
 
 
-def _delete(client: Client, plan: Deletion, *, dry_run: bool, yes: bool, as_json: bool) -> None:
+def _delete(client: Client, plan: RecordDeletion, *, dry_run: bool, yes: bool, as_json: bool) -> None:
     if not as_json:
         show_rows(_rows(plan.cuts), columns=COLUMNS, as_json=False, empty="Nothing was deleted.")
     for topic in {topic for topic, _ in plan.cuts}:
         warn_of_change(topic, StateChange.DELETE_RECORDS, warn)
-    ask_always(plan, CONFIRMATION, yes=yes or dry_run)
-    cuts, failures = (plan.cuts, []) if dry_run else plan.apply(client)
+    obtain_consent(plan, yes=yes or dry_run)
+    result = Result(plan.cuts) if dry_run else plan.apply(client, REPORT)
+    cuts = result.done
     if as_json:
         show_json({"executed": not dry_run, "partitions": _rows(cuts)})
     elif cuts:
         say("This was a dry run. To delete the records, leave out --dry-run." if dry_run else result_text(cuts))
-    raise_all(failures)
+    raise_all(result.failures)
 
 
 def _rows(cuts: Mapping[TopicPartition, Cut]) -> list[dict[str, object]]:

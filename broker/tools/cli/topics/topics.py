@@ -15,8 +15,7 @@ from millstream.broker.client.errors import ClientError, UnknownTopic, ignoring
 from millstream.broker.client.offsets import end_offsets, first_offsets, list_offsets
 from millstream.broker.client.reassignments import reassignments
 from millstream.broker.client.sizes import partition_sizes, topic_size
-from millstream.broker.operations.plan import Plan
-from millstream.broker.operations.topics import Deletion, Growth, NewTopic, plan_deletion, plan_growth, state_in
+from millstream.broker.operations.topics import Growth, NewTopic, TopicDeletion, plan_deletion, plan_growth, state_in
 from millstream.broker.text.topic_names import name_some
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool
 from millstream.broker.tools.cli.kafka_tools.topics_output import Moves, show_creation, show_topics
@@ -42,7 +41,7 @@ from millstream.broker.tools.cli.output import (
     show_rows,
     warn,
 )
-from millstream.broker.tools.cli.plans import ask_always, ask_at_terminal
+from millstream.broker.tools.cli.plans import REPORT, DryRun, obtain_consent, show_dry_run
 from millstream.broker.tools.cli.topics.filters import PartitionFilter
 from millstream.broker.tools.cli.topics.patterns import (
     Matching,
@@ -234,13 +233,14 @@ def describe_topics(
             raise UnknownTopic(f"no topic has the id {topic_id}")
     moves = _moves(client) if only.under_replicated or imitated_tool() else {}
     adding = {one: move.adding_replicas for one, move in moves.items()}
-    configs = describe_topics_configs(client, [topic.name or "" for topic in found])
+    needs_settings = bool(current_tool()) or with_overrides or only.under_min_isr or only.at_min_isr
+    configs = _readable_settings(client, [topic.name or "" for topic in found], is_required=needs_settings)
     described: list[dict[str, Any]] = [
         {
             "topic": topic.name,
             "topic_id": _id_text(topic),
             "internal": topic.is_internal,
-            "configs": _overrides(configs.get(topic.name or "", {}).values()),
+            "configs": _overrides(configs[topic.name].values()) if topic.name in configs else None,
             "partitions": _partition_rows(topic, only, configs.get(topic.name or "", {}), adding),
         }
         for topic in found
@@ -262,6 +262,20 @@ def describe_topics(
         _show_described(client, [each for each in described if each["configs"] or not with_overrides], as_json=as_json)
 
 
+def _readable_settings(
+    client: Client, topics: list[str], *, is_required: bool
+) -> dict[str, dict[str, DescribeConfigsResourceResult]]:
+    """Producers and consumers may describe a topic, but often not its settings. Such a topic is left out."""
+    refused: dict[str, KafkaError] = {}
+    configs = describe_topics_configs(client, topics, refused=refused)
+    for error in refused.values():
+        if is_required or error.code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            raise error
+    if refused:
+        say(f"The settings of {name_some(list(refused))} are not shown, because that needs DESCRIBE_CONFIGS.")
+    return {topic: configs.get(topic, {}) for topic in topics if topic not in refused}
+
+
 def _add_sizes(
     described: list[dict[str, Any]], topics: list[MetadataResponseTopic], known: Mapping[TopicPartition, int]
 ) -> None:
@@ -273,7 +287,7 @@ def _add_sizes(
 
 def _show_described(client: Client, described: list[dict[str, Any]], *, as_json: bool) -> None:
     for topic in described:
-        if topic["configs"].get("remote.storage.enable") == "true":
+        if (topic["configs"] or {}).get("remote.storage.enable") == "true":
             _add_first_offsets(client, topic["topic"], topic["partitions"])
     if as_json:
         show_json(described)
@@ -286,7 +300,7 @@ def _show_described(client: Client, described: list[dict[str, Any]], *, as_json:
         "isr": "ISR",
     }
     for topic in described:
-        settings = " ".join(f"{name}={value}" for name, value in topic["configs"].items())
+        settings = " ".join(f"{name}={value}" for name, value in (topic["configs"] or {}).items())
         size = f"size {format_size(topic['size_bytes'])}  " if "size_bytes" in topic else ""
         show(f"{topic['topic']}  id {topic['topic_id']}  {size}{settings}".rstrip())
         is_tiered = any("earliest" in row for row in topic["partitions"])
@@ -357,6 +371,7 @@ def alter_topic(
     topic: Annotated[str | None, typer.Argument(help="Name of the topic.")] = None,
     matching: Matching = None,
     if_exists: IfExists = False,
+    dry_run: DryRun = False,
     yes: Yes = False,
     as_json: Json = False,
 ) -> None:
@@ -376,14 +391,20 @@ def alter_topic(
     plans: list[Growth] = []
     for name in _existing(client, names) if if_exists else names:
         try:
-            plan = Growth(topic=name, count=partitions) if current_tool() else plan_growth(client, name, partitions)
+            plan = Growth(topic=name, count=partitions)
+            if dry_run or not current_tool():
+                plan = plan_growth(client, name, partitions)
             plans.append(plan)
         except KafkaError as error:
             failures.append(error)
-    _confirm_moving_keys([each for each in plans if each.moves_keys], yes=yes)
+    if dry_run:
+        show_dry_run(*plans, as_json=as_json)
+        raise_all(failures)
+        return
+    obtain_consent(*plans, yes=yes)
     for plan in plans:
         try:
-            plan.apply(client, warn)
+            plan.apply(client, REPORT)
         except KafkaError as error:
             failures.append(error)
             continue
@@ -395,21 +416,13 @@ def alter_topic(
     raise_all(failures)
 
 
-def _confirm_moving_keys(plans: list[Growth], *, yes: bool) -> None:
-    losses = list(dict.fromkeys(loss for each in plans for loss in each.losses))
-    if names := [each.topic for each in plans if each.strands_values]:
-        losses.insert(0, f"Keys of {name_some(names)} would move to other partitions.")
-        ask_always(Plan(losses=losses), "move keys", yes=yes)
-    else:
-        ask_at_terminal(Plan(losses=losses), yes=yes)
-
-
 @app.command("delete", cls=KafkaCommand)
 def delete_topics(
     client: Client,
     topics: Names = None,
     matching: Matching = None,
     if_exists: IfExists = False,
+    dry_run: DryRun = False,
     yes: Yes = False,
     as_json: Json = False,
 ) -> None:
@@ -429,17 +442,21 @@ def delete_topics(
     topics = chosen_topics(client, topics, matching, internal=False, may_be_none=if_exists, needs_name=state_in)
     existing = {found.name or "" for found in client.topics(None)}
     wanted = [topic for topic in topics if topic in existing or not if_exists]
-    plan = Deletion(topics=wanted) if current_tool() else plan_deletion(client, wanted)
-    if any(map(state_in, existing.intersection(wanted))):
-        ask_always(plan, "delete state", yes=yes)
-    elif plan.has_records:
-        ask_at_terminal(plan, yes=yes)
-    results = plan.apply(client, warn)
-    deleted = [name for name, error in results.items() if error is None]
+    plan = TopicDeletion(topics=wanted) if current_tool() and not dry_run else plan_deletion(client, wanted)
+    if dry_run:
+        with suggesting(client, wanted):
+            client.topics(wanted)  # raises the error of a missing topic
+        show_dry_run(plan, as_json=as_json)
+        return
+    obtain_consent(plan, yes=yes)
+    result = plan.apply(client, REPORT)
+    deleted = result.done
+    refused = [name for name in dict.fromkeys(wanted) if name not in deleted]
     failures = [
-        KafkaError(error.code, error.message + ("" if name in existing else did_you_mean(name, existing)))
-        for name, error in results.items()
-        if error is not None
+        KafkaError(error.code, error.message + did_you_mean(name, existing))
+        if isinstance(error, KafkaError) and name not in existing
+        else error
+        for name, error in zip(refused, result.failures, strict=True)
     ]
     show_result(
         {"deleted": deleted},

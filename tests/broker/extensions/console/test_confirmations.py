@@ -209,7 +209,7 @@ def test_more_partitions_need_a_confirmation(node, console, topic):
 
     assert "the earlier value of such a key stays" in shown.text
     assert node.client.partitions(topic) == [0]
-    assert shown.confirm() == CHANGED
+    assert shown.confirm(confirm=topic) == CHANGED
 
 
 def test_stale_preview_of_a_reset_is_shown_again(node, console, topic):

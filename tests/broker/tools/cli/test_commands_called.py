@@ -37,9 +37,8 @@ def test_broker_imports_no_other_command_and_no_typer() -> None:
     prefix = "millstream.broker.tools.cli."
     cli_modules = {name.removeprefix(prefix) for name in imported if name.startswith(prefix)}
     assert cli_modules == {"app", "node_log", "output", "serve"}
-    assert {name for name in imported if name.startswith("millstream.broker.client.")} == {
-        f"millstream.broker.client.{name}" for name in ("errors", "group_history", "segment_reports")
-    }
+    client_modules = {name for name in imported if name.startswith("millstream.broker.client.")}
+    assert client_modules == {"millstream.broker.client.errors"}
     unwanted = ("tools.bench", "extensions", "network.http", "security.kerberos")
     assert not {name for name in imported if name.startswith(tuple(f"millstream.broker.{each}" for each in unwanted))}
     assert not imported & {"typer", "pydantic", "rich", "confluent_kafka"}

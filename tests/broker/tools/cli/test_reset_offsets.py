@@ -218,7 +218,7 @@ def test_warning_is_printed_only_when_an_offset_is_outside_its_partition(
     assert [row["after"] for row in json.loads(output.out)["offsets"]] == [after]
     warning = f"Warning: the offset {problem} offset of orders-0, so the new offset of group a is {after}.\n"
     effect = "skips the messages of 2 offsets" if after else "reads the messages of 3 offsets again"
-    assert output.err == (warning if problem else "") + f"The group a {effect}.\n"
+    assert output.err == (warning if problem else "") + f"The group loses its present offsets.\nThe group a {effect}.\n"
 
 
 @pytest.mark.usefixtures("groups")

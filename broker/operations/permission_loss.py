@@ -2,35 +2,41 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from ipaddress import ip_network
 
-from millstream.broker.extensions.console.access.permission_sentences import sentence_of, verb, where, who
-from millstream.broker.extensions.console.gateway.visitor import Visitor
-from millstream.broker.metadata import name_some
+from millstream.broker.client.acls import EVERYTHING, describe_entries
+from millstream.broker.client.client import Client
+from millstream.broker.client.users import describe_logins
+from millstream.broker.operations.permission_sentences import sentence_of, verb, where, who
+from millstream.broker.platform.clock import SystemClock
 from millstream.broker.security import (
     CLUSTER_OPERATIONS,
-    DESCRIBE_CLUSTER,
     GROUP_OPERATIONS,
     TOPIC_OPERATIONS,
     Acl,
     AclEffect,
     AclFilter,
+    AuditLog,
     Authorizer,
     Operation,
     PatternType,
     Resource,
 )
+from millstream.broker.text.topic_names import name_some
 from millstream.protocol.messages.acls import MATCH
 
 # For one ACL: how many principals and hosts are examined, and how many pairs of those and a topic.
 CLIENTS_MAX, COMPARISONS_MAX = 200, 2000
+# How many changed ACLs are examined.
+ACLS_MAX = 100
 NAMES_SHOWN = 5
 # Appended to the prefix of an ACL, this makes a sample name that matches the prefix, and has no ACL of its own.
 _ANY_END = "\uffff"
 _EVERYBODY = "User:*"
+PARTIAL = "There may be more changes: not all topics and users were examined"
 _OPERATIONS = {
     Resource.TOPIC: TOPIC_OPERATIONS,
     Resource.GROUP: GROUP_OPERATIONS,
@@ -46,11 +52,31 @@ class AclChanges:
     gained: list[str]
     is_partial: bool
 
+    @property
+    def sentences(self) -> list[str]:
+        return [*self.lost, *self.gained, *([PARTIAL] if self.is_partial else [])]
 
-async def acl_changes(visitor: Visitor, acls: frozenset[Acl]) -> AclChanges:
-    """What changes if the cluster has `acls` instead of its present ones."""
-    image = visitor.view.whole(DESCRIBE_CLUSTER)
-    return await asyncio.to_thread(compare_acls, image.acls, acls, visitor.view.new_authorizer, image.topics_by_name)
+
+def acl_changes(client: Client, created: Collection[Acl], deleted: Collection[AclFilter]) -> AclChanges | None:
+    """What changes for users. None if the change only allows more, or leaves the ACLs as they are.
+
+    Apache Kafka shows neither its super users nor whether it allows what no ACL names, so both are taken as absent.
+    Raises KafkaError if the user may not list the ACLs, or the cluster has none."""
+    logins = client.retry(lambda: describe_logins(client.any()))
+    super_users, allows_without_acl = (logins.super_users, logins.allows_without_acl) if logins else ([], False)
+    if not deleted and not allows_without_acl and all(acl.effect is AclEffect.ALLOW for acl in created):
+        return None
+    present = frozenset(filter(None, [entry.only_match() for entry in describe_entries(client, EVERYTHING)]))
+    removed = {acl for acl in present.union(created) if any(wanted.matches(acl) for wanted in deleted)}
+    wanted = present.union(created) - removed
+    if wanted == present:
+        return None
+    topics = [topic.name for topic in client.topics(None) if topic.name]
+    log = AuditLog(SystemClock())
+    new_authorizer = partial(Authorizer, log, super_users=super_users, allow_if_no_acl=allows_without_acl)
+    changes = compare_acls(present, wanted, new_authorizer, topics)
+    only_allows = not removed and all(acl.effect is AclEffect.ALLOW for acl in wanted - present)
+    return None if only_allows and not changes.lost else changes
 
 
 def compare_acls(
@@ -61,8 +87,9 @@ def compare_acls(
     after.update(wanted)
     lost: list[str] = []
     gained: list[str] = []
-    is_partial = False
-    for acl in sorted(present ^ wanted, key=sentence_of):
+    changed = sorted(present ^ wanted, key=sentence_of)
+    is_partial = len(changed) > ACLS_MAX
+    for acl in changed[:ACLS_MAX]:
         candidates = topics if acl.resource is Resource.TOPIC else ()
         names = sorted(name for name in candidates if AclFilter(pattern=MATCH, name=name).matches(acl))
         clients = _clients(acl, present)

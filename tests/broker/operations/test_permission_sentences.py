@@ -9,12 +9,12 @@ from itertools import product
 
 import pytest
 
-from millstream.broker.extensions.console.access.permission_loss import compare_acls
-from millstream.broker.extensions.console.access.permission_sentences import (
+from millstream.broker.operations.acl_mistakes import acl_mistake
+from millstream.broker.operations.permission_loss import compare_acls
+from millstream.broker.operations.permission_sentences import (
     acls_of,
     sentence_of,
 )
-from millstream.broker.operations.acl_mistakes import acl_mistake
 from millstream.broker.platform.clock import SystemClock
 from millstream.broker.security import (
     CLUSTER_NAME,
