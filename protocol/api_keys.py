@@ -115,6 +115,7 @@ class PrivateApiKey(IntEnum):
     APPLIED_SETUP = 10010
     DESCRIBE_LOGINS = 10011
     DESCRIBE_CLIENTS = 10012
+    WRITE_ROUND = 10013
 
 
 FIRST_PRIVATE_KEY = min(PrivateApiKey)

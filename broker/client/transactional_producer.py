@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
-from millstream.broker.client.errors import TimedOut, check
+from millstream.broker.client.errors import ClientError, TimedOut, Unreachable, check
 from millstream.broker.client.offsets import CommittedOffset
 from millstream.broker.wire.requests import produce_request
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
@@ -113,6 +113,9 @@ class TransactionalProducer:
 
     A transaction begins with the first `write`. All methods raise ClientError or KafkaError."""
 
+    # Only its timeout limits a transaction.
+    is_full = False
+
     def __init__(self, client: Client, transactional_id: str, timeout_ms: int = TRANSACTION_TIMEOUT_MS) -> None:
         """Returns when the former producer with this id is fenced, and its open transaction has ended.
 
@@ -166,8 +169,9 @@ class TransactionalProducer:
         return written
 
     def commit(self) -> None:
+        """Raises ClientError if the connection is lost during the commit, which may then have happened or not."""
         if self._added:
-            self._client.retry(self._commit, interval_s=RETRY_S)
+            self._client.retry(self._commit_on_one_connection, interval_s=RETRY_S)
             self._added.clear()
             self._last, self._connection, self._written = (self._connection, self._written), None, set()
             self._proven = set()
@@ -182,7 +186,7 @@ class TransactionalProducer:
         """Commit the transaction with offsets of a group, which may have members. Returns when they are in effect."""
         self._client.retry(lambda: self._add_group(group), interval_s=RETRY_S)
         self._client.retry(lambda: self._send_offsets(group, offsets))
-        self._client.retry(self._commit, interval_s=RETRY_S)
+        self._client.retry(lambda: self._commit(self._coordinator()), interval_s=RETRY_S)
         # The coordinator grants the next epoch only after it has written the markers.
         self.producer_id, self._producer_epoch = self._client.retry(self._initialize, interval_s=RETRY_S)
         self._added.clear()
@@ -305,14 +309,26 @@ class TransactionalProducer:
             for result in answered.partitions:
                 check(result.error_code, None, about=f"group {group} in {answered.name}-{result.partition_index}")
 
-    def _commit(self) -> None:
+    def _commit_on_one_connection(self) -> None:
+        """A request of a lost connection can arrive later, and would commit a part of the next transaction.
+
+        So it is not repeated. The caller's next producer has another epoch, which fences it."""
+        coordinator = self._coordinator()
+        try:
+            self._commit(coordinator)
+        except TimedOut:
+            raise
+        except Unreachable as error:
+            raise ClientError(f"it is not known whether a transaction was committed: {error}") from None
+
+    def _commit(self, coordinator: Connection) -> None:
         request = EndTxnRequest(
             transactional_id=self._transactional_id,
             producer_id=self.producer_id,
             producer_epoch=self._producer_epoch,
             committed=True,
         )
-        response = self._coordinator().send(request, EndTxnResponse, max_version=END_MAX_VERSION)
+        response = coordinator.send(request, EndTxnResponse, max_version=END_MAX_VERSION)
         check(response.error_code, None, about=f"cannot commit a transaction of {self._transactional_id}")
 
     def _coordinator(self) -> Connection:

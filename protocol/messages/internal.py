@@ -6,7 +6,8 @@ JoinQuorum (10001): a node that is not a voter asks the active controller for th
     id of its disk. v1 adds a flag for a voter that starts with an empty disk, v2 the process that asks, and v3 a
     flag for a broker that fetches its Raft messages.
 Forward (10002): a broker forwards a client's request to the active controller. Like Kafka's Envelope (KIP-590), with
-    more information about the client, and with the index in the metadata log that the response refers to.
+    more information about the client, and with the index in the metadata log that the response refers to. A coordinator
+    also forwards the batches of a round to their leaders.
 SchemaRegistry (10003): a broker forwards an HTTP request to the broker that leads `_schemas`.
 RemoteLog (10004): the leader of a partition reports to the active controller what it copies to object storage, and what
     it deletes there.
@@ -18,6 +19,7 @@ FetchRaftMessages (10009): a broker without the controller role waits for a cont
 AppliedSetup (10010): `millstream apply` or a node reports which entries of a set-up file it has applied.
 DescribeLogins (10011): a command or the console asks a broker who can log in.
 DescribeClients (10012): `millstream clients` or the console asks a broker who is connected.
+WriteRound (10013): a merging mirror sends a whole round to its transaction coordinator at the centre.
 
 On each connection a node first requests the other node's versions (ApiVersions, on the controller listener). It then
 uses the newest version that both support. A version stays while the previous release sends it.
@@ -285,6 +287,40 @@ class AppliedSetupResponse(Response, api=PrivateApiKey.APPLIED_SETUP, versions=(
     error_message: NullableString = None
     # Empty if the cluster's metadata.version is too low to store the entries.
     salt: Bytes = b""
+
+
+class WriteRoundRequest(Request, api=PrivateApiKey.WRITE_ROUND, versions=(0, 0)):
+    transactional_id: String = ""
+    # From the last response. -1 in the first request of a sender, which has no batches.
+    producer_id: Int64 = -1
+    producer_epoch: Int16 = -1
+    timeout_ms: Int32 = 0
+    # The sequence numbers of each partition count from 0. The last batch is for the mirror's table of progress.
+    batches: Array[RoundBatch] = field()
+
+
+class RoundBatch(Struct):
+    topic: String = ""
+    partition: Int32 = 0
+    records: Bytes = b""
+
+
+class WriteRoundResponse(Response, api=PrivateApiKey.WRITE_ROUND, versions=(0, 0)):
+    throttle_time_ms: Int32 = 0
+    # After this error, the round may or may not be stored.
+    error_code: Int16 = 0
+    error_message: NullableString = None
+    # For the next round.
+    producer_id: Int64 = -1
+    producer_epoch: Int16 = -1
+    # One for each batch. If one of them has an error, no batch is stored.
+    results: Array[RoundResult] = field()
+
+
+class RoundResult(Struct):
+    error_code: Int16 = 0
+    error_message: NullableString = None
+    base_offset: Int64 = -1
 
 
 class DescribeLoginsRequest(Request, api=PrivateApiKey.DESCRIBE_LOGINS, versions=(0, 0)):

@@ -67,6 +67,7 @@ def as_confluent(response):
 def as_older_release(response):
     if isinstance(response, ApiVersionsResponse):
         response.unknown_tagged_fields = None
+        response.api_keys = [api for api in response.api_keys if api.api_key != PrivateApiKey.FORWARD]
 
 
 def health_request():

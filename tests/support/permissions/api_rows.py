@@ -270,6 +270,7 @@ TRANSACTIONS = [
     Api(ApiKey.ADD_OFFSETS_TO_TXN, [TRANSACTION.WRITE, GROUP.READ], {}, [given.producer], changes=True),
     Api(ApiKey.TXN_OFFSET_COMMIT, [TRANSACTION.WRITE, GROUP.READ, TOPIC.READ], {}, [given.producer], changes=True),
     Api(ApiKey.END_TXN, [TRANSACTION.WRITE], {}, [given.transaction], changes=True),
+    Api(PrivateApiKey.WRITE_ROUND, [TRANSACTION.WRITE], {"producer_id": -1}, case="first", changes=True),
     Api(ApiKey.WRITE_TXN_MARKERS, [CLUSTER.ALTER | AS_NODE], {"markers": ONE}, [given.transaction], changes=True),
     Api(ApiKey.DESCRIBE_PRODUCERS, [TOPIC.READ], {}, [given.transaction], returns="producer_id="),
     Api(
@@ -380,6 +381,7 @@ BETWEEN_BROKERS = [
         for tag in (DEAD_LETTERS_TAG, WATCH_TAG)
     ],
     Api(PrivateApiKey.RAFT_MESSAGES, [AS_NODE], case="probe"),
+    Api(PrivateApiKey.FORWARD, [AS_NODE], case="to a leader", fails=ErrorCode.UNSUPPORTED_VERSION),
     Api(PrivateApiKey.APPLIED_SETUP, [AS_NODE], {"node_id": 9, "entries": []}, case="node"),
     Api(PrivateApiKey.CHECK_LOG, [AS_NODE], {"is_report": True}, case="report"),
     Api(PrivateApiKey.READ_REPLICA, [AS_NODE], {"offset": 0, "end_offset": 1}, returns="secret", listener=BROKERS),

@@ -7,6 +7,7 @@
 | topics at the target | get the partitions and settings of this cluster | keep theirs, or get `cleanup.policy` |
 | groups and schemas | are copied | are not copied |
 | table | maps offsets (`offsets.py`) | says what was sent (`site_table.py`) |
+| transactions | cross the link | run at the centre, if that is a Millstream cluster |
 | this cluster has lost sent records | the partition fails | it goes on with the records that were not sent |
 """
 
@@ -16,13 +17,15 @@ import math
 import random
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from copy import copy
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log
+from millstream.broker.client.round_producer import RoundProducer, RoundRefused, round_producer
 from millstream.broker.client.sites import SITE_HEADER, SITE_TOPIC, read_site
-from millstream.broker.client.transactional_producer import BatchRefused, WriteTimedOut, Written
+from millstream.broker.client.transactional_producer import BatchRefused, TransactionalProducer, WriteTimedOut, Written
 from millstream.broker.extensions.mirrors.outgoing.offsets import Entry
 from millstream.broker.extensions.mirrors.outgoing.records import (
     JOINED_BYTES_MAX,
@@ -30,7 +33,13 @@ from millstream.broker.extensions.mirrors.outgoing.records import (
     OutgoingBatch,
     combined,
 )
-from millstream.broker.extensions.mirrors.outgoing.rounds import Lasting, MustReconnect, Rounds, SentPartition
+from millstream.broker.extensions.mirrors.outgoing.rounds import (
+    OF_A_RECORD,
+    Lasting,
+    MustReconnect,
+    Rounds,
+    SentPartition,
+)
 from millstream.broker.extensions.mirrors.outgoing.session import TABLE_CONFIGS, OutgoingSession, is_led
 from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable, Stretches
 from millstream.broker.extensions.mirrors.outgoing.topics import create_merged_topic, ensure_topic, partition_counts
@@ -50,9 +59,18 @@ SITE_TABLE_CONFIGS = {**TABLE_CONFIGS, "segment.bytes": "1048576", "message.time
 TURN_S_MAX = 10.0
 # After a refusal of a batch with records of several local partitions, they get batches of their own for this long.
 APART_S = 600.0
+# The size limit of a round that tries refused records again. If the centre still refuses, all its bytes are wasted.
+RETRY_BYTES_MAX = 16 * 1024
 
 # The parts of a local batch, by their partition at the centre.
 Parts = dict[TopicPartition, OutgoingBatch]
+
+
+class Divided(NamedTuple):
+    """A local batch with its parts."""
+
+    batch: OutgoingBatch
+    parts: Parts
 
 
 class MergingSession(OutgoingSession):
@@ -121,13 +139,18 @@ class MergingRounds(Rounds):
         target: Client,
     ) -> None:
         super().__init__(table.name, image().cluster_id, settings, lasting, own, target)
-        self._site, self._image, self._target = table, image, target
+        self._site, self._image = table, image
         # The number of partitions of each topic at the centre.
         self.partition_counts: dict[str, int] = {}
         # For the sites that merge into this cluster: whether the site is the target of this mirror.
         self._is_target: dict[str, bool] = {}
         # The errors of batches of which only some parts were written, under the names that `_produce` got.
         self._torn: dict[TopicPartition, BatchRefused] = {}
+        # For each `write` of the present round: its local batches, under the same names.
+        self._writes: list[dict[TopicPartition, Divided]] = []
+
+    def _new_producer(self) -> TransactionalProducer | RoundProducer:
+        return round_producer(self._target, self._transactional_id) or super()._new_producer()
 
     def copy(self, partitions: Mapping[TopicPartition, SentPartition]) -> int | None:
         if self._site.is_outdated:
@@ -136,9 +159,61 @@ class MergingRounds(Rounds):
 
     def commit_entries(self, entries: Sequence[Entry]) -> None:
         sent_ms = None if entries else self._site.last_sent_ms(self._target)
-        records = self._write_entries([*entries, self._site.sender(sent_ms)])
-        self._producer.commit()
+        try:
+            records = self._commit([*entries, self._site.sender(sent_ms)])
+        except RoundRefused as refused:
+            self._require_table(Written(refused={error.partition: error for _, error in refused.refusals}))
+            raise
         self._site.committed(records, self._target)
+
+    def _batch_bytes_max(self, one: TopicPartition, sent: SentPartition) -> int:
+        bytes_max = super()._batch_bytes_max(one, sent)
+        return min(bytes_max, RETRY_BYTES_MAX) if one in self._refusals else bytes_max
+
+    def _write_round(
+        self, partitions: Mapping[TopicPartition, SentPartition], batches: Mapping[TopicPartition, list[OutgoingBatch]]
+    ) -> dict[TopicPartition, list[OutgoingBatch]]:
+        """A centre that runs the transaction refuses the whole round. It then gets the round without those batches."""
+        batches = {one: listed[:1] if one in self._refusals else listed for one, listed in batches.items()}
+        sizes = [(batch, batch.size_bytes) for listed in batches.values() for batch in listed]
+        while True:
+            before = {one: (copy(partitions[one].offsets), partitions[one].lost) for one in batches}
+            began_s, self._writes = time.monotonic(), []
+            try:
+                return super()._write_round(partitions, batches)
+            except RoundRefused as refused:
+                for one, (offsets, lost) in before.items():
+                    partitions[one].offsets, partitions[one].lost = offsets, lost
+                batches = self._without(refused, partitions, batches, time.monotonic() - began_s)
+                for batch, size_bytes in sizes:
+                    batch.size_bytes = size_bytes  # encoding has changed it
+            finally:
+                self._writes = []
+
+    def _without(
+        self,
+        refused: RoundRefused,
+        partitions: Mapping[TopicPartition, SentPartition],
+        batches: Mapping[TopicPartition, list[OutgoingBatch]],
+        took_s: float,
+    ) -> dict[TopicPartition, list[OutgoingBatch]]:
+        """The batches of each partition that come before its first refused one."""
+        left = dict(batches)
+        for number, error in refused.refusals:
+            senders = {
+                there: sent.batch for there, sent in self._writes[number].items() if error.partition in sent.parts
+            }
+            if len(senders) > 1 and error.code in OF_A_RECORD:
+                # The error does not say whose record has caused it.
+                self._lasting.apart_until_s = time.monotonic() + APART_S
+                continue
+            for there, batch in senders.items():
+                one = self._settings.at_source(there)
+                if left[one] and left[one][0] is batch:
+                    # Its next attempts get rounds of their own, so that the other partitions are not sent twice.
+                    self._note_refused(one, partitions[one], batch, error, took_s)
+                left[one] = [other for other in left[one] if other.next_offset < batch.next_offset]
+        return {one: listed for one, listed in left.items() if listed}
 
     def _committed(
         self, one: TopicPartition, sent: SentPartition, data: PartitionData, free_bytes: int
@@ -155,7 +230,7 @@ class MergingRounds(Rounds):
             return None
         if found is not None and len(found.batches) > 1:
             destination = partial(self._destination, self._settings.at_target(one))
-            found.batches = combined(found.batches, destination, self._form, self._batch_bytes_max(sent))
+            found.batches = combined(found.batches, destination, self._form, self._batch_bytes_max(one, sent))
         return found
 
     def _came_from_target(self, found: CommittedBatches) -> bool:
@@ -207,6 +282,7 @@ class MergingRounds(Rounds):
                 del parts[there]
         for members, joined in self._requests(parts):
             estimate_bytes = sum(batch.size_bytes for batch in joined.values())
+            self._writes.append({there: Divided(batches[there], parts[there]) for there in members})
             refused = self._send(members, joined, parts, extra_wait_s)
             share = sum(batch.size_bytes for batch in joined.values()) / estimate_bytes
             for there in members:

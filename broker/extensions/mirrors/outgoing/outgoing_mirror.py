@@ -306,6 +306,8 @@ class Outgoing:
                 failures = -1
             except (ClientError, KafkaError, ProtocolError, OSError) as error:
                 self._failed(str(error), has_fault=is_fault(error))
+                if isinstance(error, Unreachable) and self._session is not None and not self._session.has_begun:
+                    self._lasting.note_outage()
             except BaseException:
                 logger.exception("the mirror %s has failed", self._mirror.name)
                 self._failed("an internal error, see the log of the node")

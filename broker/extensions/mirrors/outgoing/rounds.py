@@ -1,7 +1,8 @@
 """Copies the records of an outgoing mirror in rounds.
 
 A round is one transaction at the target. It writes records, and the entries of the offset table that map their local
-offsets to those at the target.
+offsets to those at the target. A Millstream centre gets the round of a merging mirror in one request, and runs the
+transaction itself (`client/round_producer.py`).
 
 Each partition advances independently. If either cluster refuses a partition, it waits, and the transaction commits
 without it. If the refused batch may have been written anyway, the transaction must be aborted. Such a partition is
@@ -9,6 +10,7 @@ retried in separate rounds, which take at most half of the time.
 
 Partitions that were just copied go last in the next round. The size of a round follows from how long the last ones
 took, so that the transaction ends in time even on a slow network. A record above that size gets more time instead.
+Consumers of the target wait for an open transaction, so its timeout grows only for a record that is known to need it.
 
 With `linger.ms`, a round that has sent everything is followed by a pause, unless many records arrive meanwhile.
 
@@ -32,6 +34,7 @@ from millstream.broker.client.comparing import Log
 from millstream.broker.client.consumer import FETCH_BYTES, fetch
 from millstream.broker.client.errors import ClientError, TimedOut
 from millstream.broker.client.producer import TOO_LARGE
+from millstream.broker.client.round_producer import RoundProducer, RoundRefused
 from millstream.broker.client.sites import SITE_HEADER
 from millstream.broker.client.transactional_producer import (
     TRANSACTION_TIMEOUT_MS,
@@ -83,6 +86,8 @@ SPEED_MARGIN = 2
 ATTEMPT_GROWTH = 4
 # The default of transaction.max.timeout.ms.
 LONG_TRANSACTION_MS_MAX = 900_000
+# After so many timeouts of one record in a row, the link is slow. A single one is usually an outage.
+TIMEOUTS_OF_SLOW_LINK = 2
 MISSING = (ErrorCode.LEADER_NOT_AVAILABLE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 # The errors that one record of a batch can cause.
 OF_A_RECORD = (*TOO_LARGE, ErrorCode.INVALID_TIMESTAMP, ErrorCode.INVALID_RECORD, ErrorCode.CORRUPT_MESSAGE)
@@ -143,7 +148,7 @@ class Refusal:
 
     `is_passing`: the error usually ends without an operator. `has_aborted`: the last attempt made the transaction
     abort. `longest_s`: the duration of the longest attempt that did so. `record_offset`: the one record that is
-    refused, or -1."""
+    refused, or -1. `timeouts`: how often in a row an oversized record has timed out while the link was up."""
 
     why: str
     failures: int
@@ -152,6 +157,7 @@ class Refusal:
     has_aborted: bool = False
     longest_s: float = 0.0
     record_offset: int = -1
+    timeouts: int = 0
 
 
 @dataclass(slots=True)
@@ -164,6 +170,8 @@ class Lasting:
     portion: Portion = field(default_factory=lambda: Portion(FIRST_ROUND_BYTES, FETCH_BYTES))
     # The transaction timeout for the next connection. It is raised for a large record, and reset by that connection.
     transaction_ms: int = TRANSACTION_TIMEOUT_MS
+    # Whether the last oversized record has needed its longer transaction.
+    has_slow_link: bool = False
     # Monotonic times. `round_ended_s`: when the last round of copying ended, or the mirror began. `doubtful_at_s`: when
     # partitions that made a transaction abort may be tried again.
     round_ended_s: float = field(default_factory=time.monotonic)
@@ -171,13 +179,18 @@ class Lasting:
     # Until when a merging mirror does not join the records of several partitions in one batch.
     apart_until_s: float = 0.0
 
+    def note_outage(self) -> None:
+        """The target cannot be reached, so the last timeouts say nothing about the speed of the link."""
+        for refusal in list(self.refusals.values()):
+            refusal.timeouts, refusal.longest_s = 0, 0.0
+
 
 class MustReconnect(ClientError):
     """Ends the session and aborts its transaction, although the target is in order."""
 
 
-class NeedsLongerTransactions(MustReconnect):
-    """A large record needs a longer transaction timeout.
+class NeedsOtherTimeout(MustReconnect):
+    """A large record needs a longer transaction timeout, or the next records do not need it any more.
 
     A producer's timeout is fixed, so the mirror reconnects: it creates a new producer and rereads the offset table."""
 
@@ -196,8 +209,8 @@ class Rounds:
         self._transaction_ms, lasting.transaction_ms = lasting.transaction_ms, TRANSACTION_TIMEOUT_MS
         # The name of a site comes first, so that an ACL for the prefix also covers its next disk.
         owner = f"{name}-{cluster_id}" if settings.mirror_merge else f"{cluster_id}-{name}"
-        self._new_producer = partial(TransactionalProducer, target, f"millstream-mirror-{owner}")
-        self._producer = self._new_producer(self._transaction_ms)
+        self._transactional_id, self._target = f"millstream-mirror-{owner}", target
+        self._producer = self._new_producer()
         self._table_partition = (settings.table_topic(name), 0)
         self._form = Form(settings.codec, ((SITE_HEADER, name.encode()),) if settings.mirror_merge else ())
         # The monotonic time until which a few new records wait for more.
@@ -205,28 +218,34 @@ class Rounds:
         self._follows_until_s = 0.0
         # The number of the last round in which each partition was served.
         self._served: dict[TopicPartition, int] = {}
-        self._number = 0
+        # A longer timeout is for a partition that made a transaction abort, so its round comes first.
+        self._number = int(self._transaction_ms > TRANSACTION_TIMEOUT_MS)
         # Set when the target lacks a partition or its leader. The session then checks the target's topics sooner.
         self.misses_partition = False
 
+    def _new_producer(self) -> TransactionalProducer | RoundProducer:
+        return TransactionalProducer(self._target, self._transactional_id, self._transaction_ms)
+
     def commit_entries(self, entries: Sequence[Entry]) -> None:
         """Write `entries` to the offset table at the target, and commit the transaction."""
-        self._write_entries(entries)
-        self._producer.commit()
+        self._commit(entries)
 
-    def _write_entries(self, entries: Sequence[Entry]) -> list[Record]:
-        """Returns the written records, with their offsets."""
-        now_ms, table, records = time.time_ns() // 1_000_000, self._table_partition, []
+    def _commit(self, entries: Sequence[Entry]) -> list[Record]:
+        """Returns the records of the entries, with their offsets."""
+        now_ms, table = time.time_ns() // 1_000_000, self._table_partition
+        writes = []
         for some in _in_batches(entries):
             batch = OutgoingBatch(
                 self._form.codec or Compression.NONE, records=[Record(0, now_ms, *each) for each in some]
             )
             written = self._producer.write({table: batch.encode})
             self._require_table(written)
+            writes.append((batch, written))
+        self._producer.commit()
+        for batch, written in writes:
             for record in batch.records:
                 record.offset += written.offsets[table]
-            records += batch.records
-        return records
+        return [record for batch, _ in writes for record in batch.records]
 
     def _require_table(self, written: Written) -> None:
         if error := written.refused.get(self._table_partition):
@@ -330,7 +349,8 @@ class Rounds:
             sent.end = data.last_stable_offset if data.last_stable_offset >= 0 else data.high_watermark
             sent.high_watermark = data.high_watermark
             try:
-                return committed_batches(data, sent.position, self._batch_bytes_max(sent), self._form, free_bytes)
+                bytes_max = self._batch_bytes_max(one, sent)
+                return committed_batches(data, sent.position, bytes_max, self._form, free_bytes)
             except KafkaError as error:
                 self._refuse(one, error)
         elif data.diverging_epoch.end_offset < sent.position:
@@ -339,7 +359,7 @@ class Rounds:
             sent.leader_epoch = data.diverging_epoch.epoch
         return None
 
-    def _batch_bytes_max(self, sent: SentPartition) -> int:
+    def _batch_bytes_max(self, one: TopicPartition, sent: SentPartition) -> int:
         return min(sent.next_batch_bytes_max, self._portion.size_bytes)
 
     def _skip_deleted(self, partition: TopicPartition, sent: SentPartition) -> None:
@@ -410,6 +430,8 @@ class Rounds:
                 for one, offset in offsets.items():
                     written.setdefault(one, []).append(some[one])
                     runs.setdefault(one, []).extend(some[one].runs(offset))
+                if self._producer.is_full:
+                    break
                 number += 1
                 going = [
                     one for one in offsets if number < len(batches[one]) and not self._is_large(batches[one][number])
@@ -417,13 +439,18 @@ class Rounds:
             self.commit_entries(
                 [entry for one in runs for entry in partitions[one].entries_for(runs[one], written[one])]
             )
+        except RoundRefused:
+            raise
         except (ClientError, KafkaError) as error:
             took_s = time.monotonic() - began_s
             if isinstance(error, TimedOut) or took_s > GOAL_S:
                 self._portion.was_too_slow(size_bytes, took_s)
             self._put_back(batches, error, took_s)
             raise
-        self._portion.took(size_bytes, time.monotonic() - began_s)
+        took_s = time.monotonic() - began_s
+        self._portion.took(size_bytes, took_s)
+        if self._transaction_ms > TRANSACTION_TIMEOUT_MS:
+            self._lasting.has_slow_link = took_s * 1000 > TRANSACTION_TIMEOUT_MS / 2
         return written
 
     def _is_large(self, batch: OutgoingBatch) -> bool:
@@ -438,26 +465,35 @@ class Rounds:
     def _extra_wait_s(self, large: Mapping[TopicPartition, int]) -> float:
         """The extra time to allow for writing oversized records. `large` has their sizes.
 
-        Raises NeedsLongerTransactions if the producer's transaction timeout is too short for them."""
-        attempts = [ATTEMPT_GROWTH * self._refusals[one].longest_s for one in large if one in self._refusals]
-        extra_s = max([SPEED_MARGIN * self._portion.seconds_for(sum(large.values())), *attempts])
-        needed_ms = round(extra_s * 1000) + TRANSACTION_TIMEOUT_MS // 2
-        if self._transaction_ms < min(needed_ms, LONG_TRANSACTION_MS_MAX):
-            self._lasting.transaction_ms = min(2 * needed_ms, LONG_TRANSACTION_MS_MAX)
-            raise NeedsLongerTransactions
+        Raises NeedsOtherTimeout if the producer's transaction timeout does not suit them."""
+        refusals = [self._refusals[one] for one in large if one in self._refusals]
+        size_bytes = sum(large.values())
+        attempts = [ATTEMPT_GROWTH * refusal.longest_s for refusal in refusals]
+        extra_s = max([SPEED_MARGIN * self._portion.seconds_for(size_bytes), *attempts])
+        if isinstance(self._producer, TransactionalProducer):
+            timeouts = max((refusal.timeouts for refusal in refusals), default=0)
+            is_slow = self._lasting.has_slow_link or timeouts >= TIMEOUTS_OF_SLOW_LINK
+            needed_s = extra_s if is_slow and size_bytes > FIRST_ROUND_BYTES else 0.0
+            if (timeout_ms := transaction_timeout_ms(self._transaction_ms, needed_s)) != self._transaction_ms:
+                self._lasting.transaction_ms = timeout_ms
+                raise NeedsOtherTimeout
         return min(extra_s, self._producer.timeout_ms / 1000)
 
     def _put_back(self, batches: Mapping[TopicPartition, list[OutgoingBatch]], error: Exception, took_s: float) -> None:
         """After a failed round, postpone the partitions that probably caused it, so that the next rounds can succeed.
 
         These are the partitions with oversized records or, if there are none, those whose writes timed out."""
-        whys = {one: f"a record of {size} bytes was not written: {error}" for one, size in self._large(batches).items()}
+        large = self._large(batches)
+        whys = {one: f"a record of {size} bytes was not written: {error}" for one, size in large.items()}
         if not whys and isinstance(error, WriteTimedOut):
             silent = set(error.partitions)
             whys = {one: str(error) for one in batches if self._settings.at_target(one) in silent}
         for one, why in whys.items():
-            if one not in self._refusals or self._refusals[one].retry_at_s <= time.monotonic():
+            known = self._refusals.get(one)
+            if known is None or known.retry_at_s <= time.monotonic():
                 self._refuse(one, KafkaError(ErrorCode.REQUEST_TIMED_OUT, why), aborted_after_s=took_s)
+                if one in large and (isinstance(error, TimedOut) or took_s * 1000 > self._producer.timeout_ms):
+                    self._refusals[one].timeouts = 1 if known is None else known.timeouts + 1
 
     def _write(
         self,
@@ -475,25 +511,33 @@ class Rounds:
                 self._refuse(here[each.partition], each, aborted_after_s=time.monotonic() - began_s)
             raise
         for there, error in written.refused.items():
-            one = here[there]
-            if error.code in TOO_LARGE and batches[one].count > 1:
-                # Retry with smaller batches: the target's limit is unknown, or the target recompresses them to a larger
-                # size.
-                partitions[one].batch_bytes_max = min(partitions[one].batch_bytes_max, batches[one].size_bytes) // 2
-            elif error.code in OF_A_RECORD and batches[one].count > 1:
-                # Halve the batch until the refused record is alone. The records before it are copied meanwhile.
-                partitions[one].suspect_end_offset = batches[one].next_offset
-                partitions[one].suspect_bytes_max = batches[one].size_bytes // 2
-            else:
-                self.misses_partition |= error.code in MISSING
-                self._refuse(one, error)
-                if error.code in OF_A_RECORD:
-                    self._refusals[one].record_offset = batches[one].next_offset - 1
+            self._note_refused(here[there], partitions[here[there]], batches[here[there]], error)
         for there, offset in written.offsets.items():
             known = partitions[here[there]].offsets
             if isinstance(known, PartitionOffsets) and offset < known.target_end:
                 self._begin_again(here[there], known)
         return {here[there]: offset for there, offset in written.offsets.items()}
+
+    def _note_refused(
+        self,
+        one: TopicPartition,
+        sent: SentPartition,
+        batch: OutgoingBatch,
+        error: KafkaError,
+        aborted_after_s: float | None = None,
+    ) -> None:
+        """Choose how a partition goes on after the target has refused its next batch."""
+        if error.code in TOO_LARGE and batch.count > 1:
+            # Retry with smaller batches: the target's limit is unknown, or they grow when it recompresses them.
+            sent.batch_bytes_max = min(sent.batch_bytes_max, batch.size_bytes) // 2
+        elif error.code in OF_A_RECORD and batch.count > 1:
+            # Halve the batch until the refused record is alone. The records before it are copied meanwhile.
+            sent.suspect_end_offset, sent.suspect_bytes_max = batch.next_offset, batch.size_bytes // 2
+        else:
+            self.misses_partition |= error.code in MISSING
+            self._refuse(one, error, aborted_after_s=aborted_after_s)
+            if error.code in OF_A_RECORD:
+                self._refusals[one].record_offset = batch.next_offset - 1
 
     def _destinations(self, there: TopicPartition, batch: OutgoingBatch) -> set[TopicPartition]:
         """The partitions that `_produce` writes this batch to."""
@@ -566,6 +610,14 @@ class Rounds:
         took_s = max(aborted_after_s or 0.0, 0.0 if known is None else known.longest_s)
         retry_at_s = time.monotonic() + growing_pause_s(failures, first_s, longest_s)
         self._refusals[partition] = Refusal(str(error), failures, retry_at_s, is_passing, has_aborted, took_s)
+
+
+def transaction_timeout_ms(present_ms: int, needed_s: float) -> int:
+    """The timeout for a transaction whose oversized records need `needed_s`. It is `present_ms` if that suits."""
+    needed_ms = min(round(needed_s * 1000) + TRANSACTION_TIMEOUT_MS // 2, LONG_TRANSACTION_MS_MAX)
+    if needed_ms <= TRANSACTION_TIMEOUT_MS:
+        return TRANSACTION_TIMEOUT_MS
+    return present_ms if present_ms >= needed_ms else min(2 * needed_ms, LONG_TRANSACTION_MS_MAX)
 
 
 def _in_batches(entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:

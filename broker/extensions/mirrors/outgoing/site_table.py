@@ -231,6 +231,11 @@ class Stretches:
         # The offset after the last record that was sent. 0 if there is none.
         self.copied_end_offset = 0
 
+    def __copy__(self) -> Stretches:
+        other = Stretches(self._key, self._known)
+        vars(other).update(vars(self), _known=other._known)
+        return other
+
     @property
     def topic_id(self) -> str:
         return self._key[1]

@@ -20,6 +20,7 @@ from support.waiting import wait_until
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.records import delete_records
+from millstream.broker.extensions.mirrors.outgoing.rounds import transaction_timeout_ms
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.messages.fetch import FetchResponse
@@ -393,8 +394,34 @@ def test_record_that_needs_longer_than_the_timeout_gets_more_time(timeout_s, her
     mirror.create("--to", other.bootstrap, f"--set=request.timeout.ms={timeout_s}000")
 
     wait_until(lambda: values(other.direct, mirror.name) == [video])
-    assert timeout_s < 8 or max(timeouts_ms) > 60_000
+    assert set(timeouts_ms) == {60_000}, "one timeout may be an outage"
     assert not mirror.run("delete")[0]
+
+
+@pytest.mark.parametrize(
+    ("present_s", "needed_s", "timeout_s"),
+    [(60, 0, 60), (60, 30, 60), (60, 70, 200), (200, 90, 200), (200, 0, 60), (200, 999, 900)],
+)
+def test_transaction_is_long_only_while_a_record_needs_it(present_s, needed_s, timeout_s):
+    assert transaction_timeout_ms(present_s * 1000, needed_s) == timeout_s * 1000
+
+
+def test_commit_whose_connection_is_lost_is_followed_by_a_new_epoch(mirror, here, other):
+    """The lost request can still arrive, and would commit a part of the next transaction."""
+    epochs = []
+
+    def lose_first(request, ask):
+        epochs.append(request.producer_epoch)
+        if len(epochs) == 1:
+            raise ConnectionResetError
+        return ask()
+
+    other.changes[ApiKey.END_TXN] = lose_first
+    write(here, mirror.name, numbers(0, 3))
+    mirror.create("--to", other.bootstrap)
+
+    wait_until(lambda: values(other.direct, mirror.name) == numbers(0, 3))
+    assert epochs[0] < epochs[1]
 
 
 @pytest.mark.exhaustive

@@ -6,6 +6,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from functools import partial
+from itertools import groupby
 
 import pytest
 from support.mirrors import connected
@@ -27,6 +28,7 @@ from millstream.broker.extensions.mirrors.outgoing.records import (
 )
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import ApiKey
+from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.records import Compression, Record
 
 TOPIC = "readings"
@@ -48,8 +50,8 @@ class Link(Proxy):
         self.bootstrap = f"127.0.0.1:{self.listen(inner, port=outer)}"
 
     def on_request(self, connection, request):
-        self.requests.append(api := ApiKey(int.from_bytes(request[:2])))
-        if api is ApiKey.PRODUCE and self.together is not None:
+        self.requests.append(api := int.from_bytes(request[:2]))
+        if api == ApiKey.PRODUCE and self.together is not None:
             self.together.wait(DEADLINE_S)
         connection.forward(request)
 
@@ -81,20 +83,34 @@ def test_batches_for_several_leaders_are_in_flight_together(tmp_path, link):
         assert written.offsets == {(TOPIC, 0): 0, (TOPIC, 1): 0}
 
 
-@pytest.mark.parametrize(("following_s", "looks_up"), [(math.inf, False), (0.0, True)])
-def test_backlog_needs_no_lookups_unless_its_rounds_pause(tmp_path, link, monkeypatch, following_s, looks_up):
-    monkeypatch.setattr(rounds, "FOLLOWING_S", following_s)
+def requests_for_backlog(tmp_path, link, *options):
+    """Each of eight records gets a round of its own."""
     centre = ThreadNode(tmp_path / "centre")
     link.lead_to(centre)
     with centre, ThreadNode(tmp_path / "site") as site:
         site.create(TOPIC, "ABCDEFGH")
-        options = ["--to", link.bootstrap, "--merge", "-t", TOPIC, "--set=fetch.max.bytes=1", "--set=linger.ms=0"]
+        options = ["--to", link.bootstrap, "-t", TOPIC, "--set=fetch.max.bytes=1", "--set=linger.ms=0", *options]
         assert not run(["mirrors", "create", "north", *options, "-b", site.bootstrap])
         wait_until(lambda: centre.client.with_leader([(TOPIC, 0)]) and centre.read(TOPIC) == "ABCDEFGH")
+        return list(link.requests)
+
+
+def test_site_sends_each_round_of_a_backlog_in_one_request(tmp_path, link):
+    requests = requests_for_backlog(tmp_path, link, "--merge")
+
+    assert max(len(list(same)) for api, same in groupby(requests) if api == PrivateApiKey.WRITE_ROUND) >= 8
+    assert not {ApiKey.PRODUCE, ApiKey.ADD_PARTITIONS_TO_TXN, ApiKey.END_TXN}.intersection(requests)
+
+
+@pytest.mark.parametrize(("following_s", "looks_up"), [(math.inf, False), (0.0, True)])
+def test_transactions_need_no_lookups_unless_they_pause(tmp_path, link, monkeypatch, following_s, looks_up):
+    monkeypatch.setattr(rounds, "FOLLOWING_S", following_s)
+
+    requests = requests_for_backlog(tmp_path, link)
 
     # The last five transactions. A coordinator that still ends the former one causes further lookups.
-    ends = [index for index, api in enumerate(link.requests) if api is ApiKey.END_TXN]
-    firsts = Counter(link.requests[index + 1] for index in ends[-6:-1])
+    ends = [index for index, api in enumerate(requests) if api == ApiKey.END_TXN]
+    firsts = Counter(requests[index + 1] for index in ends[-6:-1])
     assert firsts == {ApiKey.METADATA if looks_up else ApiKey.ADD_PARTITIONS_TO_TXN: 5}
 
 
