@@ -40,6 +40,8 @@ SPARE_REQUESTS = 16
 REQUESTS_MAX = 2
 WINDOW_REQUESTS_MAX = 48
 PROBLEMS_LOGGED_MAX = 10
+# The time between requests while a long response arrives. It is well below the leader's `SILENCE_MS`.
+SHOW_PROGRESS_MS = 750
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +104,8 @@ class Fetcher:
         self._sent = self._answered = self._answered_at_check = 0
         # `_answered` and the received bytes at the last `show_progress`.
         self._shown = (0, 0)
+        # The time since the last request, in ticks.
+        self._unsent_ms = 0
         # Whether the leader owes a response. A failed connection does not end that.
         self.awaits_leader = False
         self._is_send_scheduled = False
@@ -155,12 +159,15 @@ class Fetcher:
     def received_bytes(self) -> int:
         return self._peer.received_bytes
 
-    def show_progress(self) -> None:
-        """Send a request if one response has been arriving since the last call. Otherwise a leader that no controller
-        answers would take this follower for gone, and stop sending (leases.py)."""
+    def show_progress(self, passed_ms: int) -> None:
+        """Send a request from time to time while one response keeps arriving. Call it at every tick.
+
+        Otherwise the leader would take this follower for gone, see silent_followers.py and leases.py."""
         (answered, received_bytes), self._shown = self._shown, (self._answered, self.received_bytes)
+        self._unsent_ms += passed_ms
         is_receiving = answered == self._answered and received_bytes < self.received_bytes
-        if is_receiving and self._queues.session.has_window and 0 < self._requests < WINDOW_REQUESTS_MAX:
+        is_due = is_receiving and self._unsent_ms >= SHOW_PROGRESS_MS
+        if is_due and self._queues.session.has_window and 0 < self._requests < WINDOW_REQUESTS_MAX:
             self._hold_back()
             self._send()
 
@@ -232,6 +239,7 @@ class Fetcher:
         fetch_offsets = [followed.fetch_in(number) for followed in to_fetch] if to_fetch else ()
         request = session.request(fetch_offsets, acknowledgements, limits.bounds)
         self._requests += 1
+        self._unsent_ms = 0
         if self._followed:
             self.awaits_leader = True
         exchange = self._peer.begin(request, FetchResponse, version=FETCH_VERSION, timeout_ms=limits.timeout_ms)

@@ -34,9 +34,6 @@ fetcher_logger = logging.getLogger(Fetcher.__module__)
 
 # How often leaders end expired waits and check for lagging followers.
 CHECK_INTERVAL_S = 0.5
-# How often a follower tells its leader that a long response is still arriving. Twice this is the longest silence, and
-# must not exceed `REQUESTS_APART_S_MAX` of the leader's sessions.
-SHOW_PROGRESS_S = 0.9
 # The longest time between two checks for followers that make no progress.
 PROGRESS_CHECK_S = 5.0
 # A follower is stalled after this time without progress, or after replica.lag.time.max.ms if that is shorter.
@@ -113,7 +110,6 @@ class Replication:
 
     def start(self, background: BackgroundTasks) -> None:
         background.every(CHECK_INTERVAL_S, "replicas", self._check_partitions)
-        background.every(SHOW_PROGRESS_S, "long responses", self._show_progress)
         interval_s = self._config().replica_high_watermark_checkpoint_interval_ms / 1000
         background.every(interval_s, "high watermarks", self._checkpoint)
 
@@ -230,12 +226,12 @@ class Replication:
             if count % PARTITIONS_PER_STEP == 0:
                 await asyncio.sleep(0)
 
-    async def _show_progress(self) -> None:
-        for fetcher in self._fetchers.values():
-            fetcher.show_progress()
-
     def tick(self, passed_ms: int, silent_ms: Mapping[int, int]) -> None:
-        """Tell the operator about replicas that do not copy. No failover depends on this. `silent_ms` is by leader."""
+        """Tell leaders about long responses, and the operator about replicas that do not copy.
+
+        `silent_ms` is by leader."""
+        for fetcher in self._fetchers.values():
+            fetcher.show_progress(passed_ms)
         self._now_s += passed_ms / 1000
         self._isr_proposals.log_changes()
         limit_s = min(self._config().replica_lag_time_max_ms / 1000, STALLED_S_MAX)

@@ -12,6 +12,7 @@ from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from millstream.protocol.records import Record, build_batch
 from simulation.clients import Connection
+from simulation.faults.scarce_resources import NarrowLink
 from simulation.invariants.internal_errors import InternalErrors
 from simulation.machines.cluster import CLIENT_PORT
 from simulation.machines.world import World
@@ -196,6 +197,28 @@ def test_idle_followers_are_not_silent(site, wait_ms):
         site.world.run_for(1.7)
         assert longest_wait_s(write_for(site, site.nodes[1], 0.05)) < PAUSE_S
     assert not has_warned(site)
+
+
+@pytest.mark.parametrize("transfer_s", [0.4, 2.5])
+def test_followers_behind_a_slow_link_are_not_silent_after_a_long_fetch_wait(site, transfer_s):
+    start(site, "1:2:3", {"replica.fetch.wait.max.ms": "3000"}, controllers=1)
+    leader, *followers = (site.nodes[node_id].machine.name for node_id in (1, 2, 3))
+    site.world.network.narrow_links = {(leader, name): NarrowLink(site.world, 50_000) for name in followers}
+
+    for _ in range(2):
+        site.world.run_for(1.7)
+        assert not site.write(int(50_000 * transfer_s)).error_code
+
+    assert not has_warned(site)
+
+
+def test_leader_with_a_long_fetch_wait_notices_that_it_is_cut_off(site):
+    start(site, "1:2:3", {"replica.fetch.wait.max.ms": "3000"}, controllers=1)
+
+    cut(site, [site.nodes[1]], [site.nodes[2], site.nodes[3]])
+
+    assert acknowledged(write_for(site, site.nodes[1], 2, timeout_ms=1000)) <= LOST_MAX
+    assert has_warned(site)
 
 
 @pytest.mark.exhaustive
