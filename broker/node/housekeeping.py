@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Awaitable, Callable, Container, Hashable, Iterator
+from collections.abc import Awaitable, Callable, Container, Hashable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 
@@ -35,7 +35,7 @@ from millstream.broker.log import (
     remove_paths,
 )
 from millstream.broker.log.log_config import LONG_MAX
-from millstream.broker.metadata import is_internal
+from millstream.broker.metadata import is_internal, name_some
 from millstream.broker.node.compaction_turns import CompactionTurns
 from millstream.broker.node.late_transactions import LateTransactionWatch
 from millstream.broker.node.retention_schedule import RetentionSchedule
@@ -70,8 +70,13 @@ DESCRIPTORS_CHECK_S = 1.0
 REMOVAL_CHECK_S = 1.0
 # Deleted files do not wait for that delay while they take more than this share of the free space.
 DELETED_SHARE_MAX = 0.1
+# If retention has shortened more logs at once, they wait for the next checkpoint of all logs. By then, many of their
+# other segments have expired, too, and need no sync. That checkpoint comes early once so many segments wait for it.
+SHORTENED_LOGS_SYNCED_MAX, WAITING_SEGMENTS_MAX = 32, 4096
 # The pause after early retention checks. It grows with the number of logs, like the cost of their checkpoint.
 EARLY_PAUSE_S, EARLY_PAUSE_S_PER_LOG = 0.05, 0.0002
+# The pause after active segments have got old. Those that get old meanwhile end together.
+SEGMENT_ENDS_PAUSE_S = 0.02
 # How long a test that applies retention or compacts waits for other replicas. It may have paused one.
 FOLLOWERS_TIMEOUT_MS = 3_000
 # Logs checked for retention before the event loop serves requests again.
@@ -124,12 +129,14 @@ class Housekeeping:
             on_ended=self._retain_postponed,
         )
         self._cleaner = self.compactions.cleaner
-        self._schedule = RetentionSchedule(config=config, clock=clock, partitions=partitions)
+        self._schedule = RetentionSchedule(config=config, clock=clock, partitions=partitions, logs=logs)
         logs.watch_retention(self._schedule)
         self._descriptors = DescriptorWatch()
         self.late_transactions = LateTransactionWatch(config=config, clock=clock, partitions=partitions)
         self._checkpoint_due_ms = 0
         self._journal_bytes_kept = 0
+        # The number of deleted segments whose files wait for the next checkpoint of all logs.
+        self._waiting_segment_count = 0
         # For each recent deletion: when the journal must erase, and its next sequence then. The first one stands for
         # the deletions of earlier runs.
         self._erasures = deque([(0, journal.next_sequence)])
@@ -162,6 +169,7 @@ class Housekeeping:
         background.every(
             lambda: EARLY_PAUSE_S + EARLY_PAUSE_S_PER_LOG * len(self._logs.logs), "early retention", self._retain_due
         )
+        background.every(SEGMENT_ENDS_PAUSE_S, "segment ends", self._schedule.end_old_segments)
 
     # --- checkpoints -------------------------------------------------------------------------------------------
 
@@ -283,6 +291,7 @@ class Housekeeping:
         # Records are written to their segment before they are added to the journal. So the segments contain the records
         # of all journal entries before `next_sequence`.
         steps = self._logs.begin_checkpoint_steps(self._journal.next_sequence)
+        self._waiting_segment_count = 0
         threads_max = self._logs.disk.volume.sync_threads_from_now()
         checkpoint = await self._slices.run_paced(steps, urgency=lambda: threads_max() - 1)
         await self._sync(checkpoint)
@@ -344,13 +353,12 @@ class Housekeeping:
         await self._retain_each(await self._schedule.next_due(), is_early=True)
 
     async def _retain_each(self, partitions: list[Partition], *, is_early: bool) -> None:
-        shortened = []
+        deleted = {}
         for count, partition in enumerate(partitions):
-            if await self._retain(partition, is_early=is_early):
-                shortened.append(partition.log)
+            deleted[partition.log] = await self._retain(partition, is_early=is_early)
             if count % LOGS_PER_STEP == LOGS_PER_STEP - 1:
                 await asyncio.sleep(0)
-        await self._free_space(shortened)
+        await self._free_space(deleted)
 
     async def apply_retention_everywhere(self) -> None:
         """Apply retention, and wait until the followers have dropped the same records. For tests."""
@@ -363,57 +371,71 @@ class Housekeeping:
         await self.apply_retention()
         await asyncio.gather(*[wait_for_followers(p) for p, start in starts.items() if p.log.log_start_offset > start])
 
-    async def _free_space(self, logs: list[PartitionLog]) -> None:
-        """Make a checkpoint of these logs, and remove deleted files.
+    async def _free_space(self, deleted: Mapping[PartitionLog, int]) -> None:
+        """End a round of retention, which has deleted so many segments of these logs: log it, and remove files.
 
-        The files of deleted segments stay until the new start of their log is durable."""
-        if logs:
-            self._logs.space.make_room()
-            await self.sync_now(logs)
-            await self._remove_deleted()
+        The files of deleted segments stay until a checkpoint has made the new start of their log durable."""
+        logs = [log for log, count in deleted.items() if count]
+        if not logs:
+            return
+        names = name_some([f"{log} (before offset {log.log_start_offset})" for log in logs])
+        logger.info("retention deletes %d segments of %s", sum(deleted.values()), names)
+        if len(logs) > SHORTENED_LOGS_SYNCED_MAX and self._can_files_wait(logs):
+            self._waiting_segment_count += sum(deleted.values())
+            if self._waiting_segment_count >= WAITING_SEGMENTS_MAX:
+                self._checkpoint_due_ms = 0
+            return
+        self._logs.space.make_room()
+        await self.sync_now(logs)
+        await self._remove_deleted()
 
-    async def _retain(self, partition: Partition, *, is_early: bool = False) -> bool:
-        """Apply retention to one partition. Returns whether segments were deleted."""
+    def _can_files_wait(self, logs: list[PartitionLog]) -> bool:
+        """Whether the deleted files of these logs would stay for a checkpoint interval anyway."""
+        interval_ms = self._config().log_flush_offset_checkpoint_interval_ms
+        return all(log.config.file_delete_delay_ms >= interval_ms for log in logs) and not self._is_space_short()
+
+    async def _retain(self, partition: Partition, *, is_early: bool = False) -> int:
+        """Apply retention to one partition. Returns the number of deleted segments."""
         if not partition.log.is_open:
-            return False
+            return 0
         log, clock, remote_end_offset = partition.log, self._clock, self._remote_end_offset(partition)
         read = partial(
             read_retention_timestamps, log, clock.expiry_ms(), partition.high_watermark, remote_end_offset, clock.dated
         )
+        deleted_count, aged_end_offset = 0, LONG_MAX
         try:
-            has_deleted, aged_end_offset = False, LONG_MAX
             if is_early:
                 aged_end_offset = await awaited(log.without_blocking(partial(self._schedule.aged_end_offset, log)))
             while True:
                 end_offset = min(aged_end_offset, self._held_offset(partition))
                 unconfirmed = await awaited(log.without_blocking(partial(read, end_offset)))
                 await awaited(log.load_producers())  # every change of a log needs them
-                has_deleted |= self._delete_expired(partition, aged_end_offset)
+                deleted_count += self._delete_expired(partition, aged_end_offset)
                 if unconfirmed is None or partition.leading is None or not await check_segment(log, unconfirmed):
                     self._schedule.checked(log)
-                    return has_deleted
+                    return deleted_count
         except StorageError as error:
             _retention_failed(partition, error)
-            return False
+            return deleted_count
 
     def _held_offset(self, partition: Partition) -> int:
         """From this offset on, local records wait for an outgoing mirror. It can also read them from tiered storage."""
         unsent_offset = partition.unsent_offset if self._remote_end_offset(partition) is None else None
         return LONG_MAX if unsent_offset is None else unsent_offset
 
-    def _delete_expired(self, partition: Partition, aged_end_offset: int) -> bool:
+    def _delete_expired(self, partition: Partition, aged_end_offset: int) -> int:
         log = partition.log
         if not log.is_open:
-            return False  # the log was deleted in the meantime, and its directory may belong to another log now
+            return 0  # the log was deleted in the meantime, and its directory may belong to another log now
         if log in self._cleaner.running:
             # Postpone retention until the running compaction ends. Deleting segments would restart the compaction, and
             # a long one would never finish.
             self._postponed_retention[log] = partition
-            return False
+            return 0
         if log.segments.is_swapping:
-            return False  # a repair is replacing segments
+            return 0  # a repair is replacing segments
         if partition.is_truncating:
-            return False  # the journal's entry depends on the first segment, see `Truncation.journal_entry`
+            return 0  # the journal's entry depends on the first segment, see `Truncation.journal_entry`
         deleted = apply_retention(
             log,
             self._clock.expiry_ms(),
@@ -425,16 +447,14 @@ class Housekeeping:
         )
         if deleted:
             partition.readers.offsets_moved()  # followers wait for the new log start offset
-            start = log.log_start_offset
-            logger.info("retention deleted %d segments of %s, which now starts at offset %d", deleted, log, start)
-        return deleted > 0
+        return deleted
 
     # --- compaction --------------------------------------------------------------------------------------------
 
     async def _retain_postponed(self, log: PartitionLog) -> None:
         partition = self._postponed_retention.pop(log, None)
-        if partition is not None and await self._retain(partition):
-            await self._free_space([log])
+        if partition is not None:
+            await self._retain_each([partition], is_early=False)
 
     async def compact_when_committed(self) -> str:
         """Compact the present records of all topics, for a test. Returns why a partition is not compacted, or "".
@@ -548,11 +568,11 @@ class Housekeeping:
         self._journal.note_free_space(state.free_bytes)
         if state.is_full or state.is_nearly_full:
             deleted = [partition for partition in self._partitions if _has_segment_before_start(partition.log)]
-            await self._free_space([partition.log for partition in deleted if await self._drop_before_start(partition)])
+            await self._free_space({partition.log: await self._drop_before_start(partition) for partition in deleted})
         if state.is_full:
             await self.apply_retention()
             self._checkpoint_due_ms = 0  # it trims the journal
-        await self._free_space([partition.log for partition in self._shortened() if await self._retain(partition)])
+        await self._retain_each(self._shortened(), is_early=False)
         await self._remove_deleted()
 
     def _shortened(self) -> list[Partition]:
@@ -566,10 +586,10 @@ class Housekeeping:
         self._lacking_retention_ms = now
         return [each for each, retention_ms in now.items() if retention_ms != former.get(each, retention_ms)]
 
-    async def _drop_before_start(self, partition: Partition) -> bool:
+    async def _drop_before_start(self, partition: Partition) -> int:
         """Like `_retain`, on a disk that may be full."""
         if partition.is_truncating or not _has_segment_before_start(partition.log):
-            return False
+            return 0
         self._logs.disk.make_room()  # a new segment and the checkpoint need some space first
         return await self._retain(partition)
 
@@ -577,11 +597,13 @@ class Housekeeping:
         """Remove the files of deleted segments and logs.
 
         Files do not wait for `file.delete.delay.ms` on a disk that is nearly full, or that they would soon fill."""
-        state = self._disk_state()
-        is_short = state.is_nearly_full or self._logs.deleted_bytes > DELETED_SHARE_MAX * state.free_bytes
-        due = self._logs.take_deleted(self._clock.monotonic_ms(), at_once=state.is_full or is_short)
+        due = self._logs.take_deleted(self._clock.monotonic_ms(), at_once=self._is_space_short())
         if due:
             await in_interruptible_worker(remove_paths, self._filesystem, due)
+
+    def _is_space_short(self) -> bool:
+        state = self._disk_state()
+        return state.is_full or state.is_nearly_full or self._logs.deleted_bytes > DELETED_SHARE_MAX * state.free_bytes
 
     def _disk_state(self) -> DiskState:
         filesystem, directory, is_full = self._filesystem, self._logs.data_directory, self._logs.space.is_full

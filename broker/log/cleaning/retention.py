@@ -14,8 +14,8 @@ With tiered storage (KIP-405), `local.retention.*` replaces `retention.*`, and o
 deleted. Expired remote segments are deleted by `extensions/tiering`.
 
 The files stay until a checkpoint has made the new log start offset durable. Otherwise a crash could restore some of
-them and leave a gap. The node runs a checkpoint for these logs directly after the retention check. The files are then
-renamed to `.deleted`, and a worker thread removes them after `file.delete.delay.ms`.
+them and leave a gap. Unless these logs are many, the node runs a checkpoint for them directly after the retention
+check. The files are then renamed to `.deleted`, and a worker thread removes them after `file.delete.delay.ms`.
 """
 
 from __future__ import annotations

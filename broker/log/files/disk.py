@@ -577,6 +577,12 @@ class LogDisk(Disk):
     def is_closed(self) -> bool:
         return self._log_filesystem.is_closed
 
+    def forget_all_but(self, kept_path: str) -> None:
+        """Close the other open files of this log."""
+        for path in sorted(self._files_in.get(self._directory, ())):
+            if path != kept_path:
+                self.forget(path)
+
     def close(self) -> None:
         """Stop all file access of this log, even if another log gets the same directory name."""
         self.forget_directory(self._directory)

@@ -419,7 +419,7 @@ class LogAppender:
         """Seal the active segment, write a producer snapshot, and start the next segment."""
         self.write_pending()
         try:
-            self._segments.active.seal()
+            self._segments.seal_active()
             self._log.mark_dirty()
             self._producers.take_snapshot(self._segments, self.written_end_offset)
             self._segments.add_empty(self.written_end_offset)

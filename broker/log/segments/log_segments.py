@@ -228,6 +228,13 @@ class LogSegments(Sequence[Segment]):
         self._changed_segments[segment.base_offset] = segment
         self._directory_changed = True
 
+    def seal_active(self) -> None:
+        """Write the indexes of the active segment, and close the files that no more appends need.
+
+        Only its batches stay open, because consumers are probably still reading them."""
+        self.active.seal()
+        self.disk.forget_all_but(self.active.log_path)
+
     def add_empty(self, log_end_offset: int) -> None:
         """Create a segment that starts at the end of the last batch.
 
@@ -332,6 +339,7 @@ class LogSegments(Sequence[Segment]):
         """Have these files deleted when the next checkpoint is durable."""
         for path in filter(self.disk.exists, paths):
             self.disk.forget(path)
+            self._changed_files.pop(path, None)
             self._deleted_files.append(path)
 
     # --- replacing: see compaction_swap.py -------------------------------------------------------------------------

@@ -195,3 +195,30 @@ def test_local_retention_by_size_counts_the_local_segments() -> None:
     on_disk = filled(config, count=20)
     apply_retention(on_disk.log, NOW_MS, 20, 20)
     assert 1000 <= on_disk.log.size_bytes < 1400
+
+
+MIB, MINUTE_MS = 1 << 20, 60_000
+
+
+@pytest.mark.parametrize(
+    ("settings", "roll_bytes", "roll_age_ms"),
+    [
+        ({"local_retention_bytes": 1, "local_retention_ms": 1}, 64 * MIB, 10 * MINUTE_MS),
+        ({"local_retention_bytes": 400 * MIB, "local_retention_ms": 60 * MINUTE_MS}, 100 * MIB, 15 * MINUTE_MS),
+        ({"local_retention_bytes": 1, "local_retention_ms": 1, "segment_bytes": MIB, "segment_ms": 5000}, MIB, 5000),
+        ({"local_retention_bytes": 1, "retention_bytes": 8 * MIB, "retention_ms": 4 * MINUTE_MS}, 2 * MIB, MINUTE_MS),
+    ],
+)
+def test_only_local_limits_have_a_large_minimum_segment(settings, roll_bytes, roll_age_ms) -> None:
+    config = LogConfig(remote_storage_enable=True, **settings)
+    assert (config.roll_bytes, config.roll_age_ms) == (roll_bytes, roll_age_ms)
+
+
+def test_older_and_deleted_segments_keep_no_file_open() -> None:
+    on_disk = filled(LogConfig(segment_bytes=400, retention_ms=1000))
+    log = on_disk.log
+    assert set(log.disk._files) == {segment.log_path for segment in log.segments[-2:]}
+
+    apply_retention(log, NOW_MS + 5000, 12)
+
+    assert set(log.disk._files) == {log.active.log_path}

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import logging
+from itertools import pairwise
+
 import pytest
 from support.exhaustive import mostly_exhaustive
 
+from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from millstream.protocol.records import Record, build_batch
 from simulation.faults.stored_files import contents
 from simulation.invariants.internal_errors import InternalErrors
@@ -204,19 +208,85 @@ def test_deleted_files_wait_only_if_the_disk_has_plenty_of_room(site, free_bytes
 
 
 @pytest.mark.parametrize("nodes", mostly_exhaustive([1, 3]))
-def test_tiered_topic_keeps_its_local_time(site, nodes):
-    start(site, {"remote.storage.enable": "true", "local.retention.ms": 8000}, TIERED, nodes)
+def test_tiered_topic_with_short_segments_keeps_its_local_time(site, nodes):
+    start(site, {"remote.storage.enable": "true", "local.retention.ms": 8000, "segment.ms": 2000}, TIERED, nodes)
     trickle(site, 18)
     assert all(7 <= kept_s(site, log) <= 14 for log in logs(site))
     assert site.broker.node._partitions.find(TOPIC, 0).log_start_offset == 0
 
 
-def test_tiered_topic_keeps_its_local_bytes(site):
-    start(site, {"remote.storage.enable": "true", "local.retention.bytes": 4 * MB}, TIERED)
+def test_tiered_topic_with_small_segments_keeps_its_local_bytes(site):
+    start(site, {"remote.storage.enable": "true", "local.retention.bytes": 4 * MB, "segment.bytes": 1 << 20}, TIERED)
     fill(site, 8)
     site.world.run_for(3)
     assert 4 * MB <= logs(site)[0].size_bytes <= 5.25 * MB
     assert site.broker.node._partitions.find(TOPIC, 0).log_start_offset == 0
+
+
+def test_tiny_local_limits_end_no_small_segment(site):
+    start(site, {"remote.storage.enable": "true", "local.retention.bytes": 1, "local.retention.ms": 1}, TIERED)
+
+    for _ in range(2):
+        fill(site, 1)
+        site.world.run_for(6)
+
+    assert [segment.base_offset for segment in logs(site)[0].segments] == [0]
+
+
+def test_quiet_tiered_topic_leaves_the_disk_once_its_segment_may_end(site):
+    start(site, {"remote.storage.enable": "true", "local.retention.ms": 1, "segment.ms": 8000}, TIERED)
+    site.world.run_for(7)
+    assert logs(site)[0].active.size_bytes
+
+    site.world.run_for(7)
+
+    assert logs(site)[0].size_bytes == 0
+
+
+def write_to_all(site, topic, count):
+    batch = build_batch([Record(0, now_ms(site), b"key", b"value")])
+    data = [PartitionProduceData(index=index, records=batch) for index in range(count)]
+    request = ProduceRequest(acks=1, timeout_ms=5000, topic_data=[TopicProduceData(name=topic, partition_data=data)])
+    assert not any(answer.error_code for answer in site.call(site.broker, request, 9).responses[0].partition_responses)
+
+
+def start_many(site, count, options, settings=DEFAULTS):
+    """Returns the logs of the topic `many`, which each have a record."""
+    start(site, {}, settings)
+    site.run(f"millstream topics create many -p {count} -r 1 {options}")
+    site.world.run_for(1)
+    write_to_all(site, "many", count)
+    return [site.broker.node._partitions.find("many", index).log for index in range(count)]
+
+
+def test_partitions_that_are_written_together_end_their_segments_at_different_moments(site):
+    many, ended_counts = start_many(site, 50, "-c retention.ms=8000"), [0]
+
+    for _ in range(21):
+        site.world.run_for(0.1)
+        write_to_all(site, "many", len(many))
+        ended_counts.append(sum(len(log.segments) - 1 for log in many))
+
+    assert ended_counts[14] == 0 and {len(log.segments) for log in many} == {2}
+    assert max(later - earlier for earlier, later in pairwise(ended_counts)) <= 20
+
+
+@pytest.mark.parametrize(("count", "delay_ms", "waits"), [(40, 60_000, True), (40, 10_000, False), (3, 60_000, False)])
+def test_round_of_retention_logs_one_line_and_many_logs_share_the_next_checkpoint(site, caplog, count, delay_ms, waits):
+    def first_segment_count():
+        return sum("/many-" in path and path.endswith(f"/{0:020}.log") for path in contents(site.broker.machine.disk))
+
+    settings = DEFAULTS | {"log.flush.offset.checkpoint.interval.ms": "15000"}
+    many = start_many(site, count, f"-c retention.ms=4000 -c file.delete.delay.ms={delay_ms}", settings)
+    with caplog.at_level(logging.INFO, "millstream"):
+        site.world.run_for(7)
+
+    assert {log.log_start_offset for log in many} == {1}
+    [line] = [line for line in caplog.messages if line.startswith("retention")]
+    assert line.startswith(f"retention deletes {count} segments of many-")
+    assert first_segment_count() == (count if waits else 0)
+    site.world.run_for(9)
+    assert first_segment_count() == 0
 
 
 def test_compaction_merges_no_old_key_into_newer_segments(site):
