@@ -28,7 +28,7 @@ from millstream.broker.config.definition import (
     unknown_name,
 )
 from millstream.broker.config.listeners import SECURITY_PROTOCOLS
-from millstream.broker.security.client_config import client_security
+from millstream.broker.security.client_config import client_security, with_kafka_keys
 from millstream.broker.text.patterns import name_matcher
 from millstream.broker.text.topic_names import SCHEMAS, topic_name_problem
 from millstream.protocol import TopicPartition
@@ -50,6 +50,8 @@ TOKEN_URL = "sasl.oauthbearer.token.endpoint.url"
 # effect.
 _CONNECTION = ("security.protocol", "sasl.", "ssl.")
 MERGE = "mirror.merge"
+# The value of `acls.include` that selects no ACL, because no type of resource has this name.
+NO_ACLS = "none"
 # The settings that only outgoing mirrors have.
 ONLY_OUTGOING = (MERGE, "compression.type", "linger.ms")
 # A site's link is often metered, down, or long. Every consumer can read gzip. A transaction has the records of one
@@ -170,12 +172,17 @@ class MirrorSettings:
     texts: Mapping[str, str] = field(repr=False)
 
     @cached_property
+    def connection(self) -> dict[str, str]:
+        """The client settings, with Kafka's keys in place of librdkafka's. Raises ConfigError."""
+        return with_kafka_keys({name: self.texts[name] for name in filter(is_of_connection, self.texts)}, "the mirror")
+
+    @cached_property
     def bootstrap(self) -> Bootstrap:
         """How a client connects to the other cluster. Raises ConfigError or ClientError."""
         return Bootstrap(
             parse_addresses(",".join(self.bootstrap_servers)),
             self.request_timeout_ms / 1000,
-            client_security(_for_client(self.texts), "the mirror"),
+            client_security(self.connection, "the mirror"),
             CLIENT_ID,
         )
 
@@ -196,6 +203,11 @@ class MirrorSettings:
     @cached_property
     def includes_group(self) -> Callable[[str], bool]:
         return matcher(self.groups_include, self.groups_exclude)
+
+    @property
+    def copies_only_topics(self) -> bool:
+        """Whether the mirror selects no group and no ACL. It then needs no permission on the other cluster itself."""
+        return not self.groups_include and self.acls_include == NO_ACLS
 
     @cached_property
     def excludes_setting(self) -> Callable[[str], bool]:
@@ -318,7 +330,7 @@ def _require_effect(settings: MirrorSettings) -> None:
     if settings.mirror_merge and settings.schema_registry_url:
         raise ConfigError(
             "a merging mirror copies no schemas, because the registries of two sites give one id to different schemas. "
-            "To copy those of the centre to the site, add `schema_registry` to the mirror's entry in a set-up file",
+            "Copy those of the centre to the site instead, with an incoming mirror",
             key="schema.registry.url",
         )
 
@@ -337,9 +349,9 @@ def require_named_token(settings: MirrorSettings, config: BrokerConfig) -> None:
 
 def require_known(name: str) -> None:
     """Raises ConfigError if no mirror has a setting with this name."""
-    if name not in DEFINITIONS and not name.startswith(_CONNECTION):
+    if name not in DEFINITIONS and not is_of_connection(name):
         raise unknown_name(name, [*DEFINITIONS, "security.protocol", "sasl.mechanism"], "setting of a mirror")
 
 
-def _for_client(texts: Mapping[str, str]) -> dict[str, str]:
-    return {name: text for name, text in texts.items() if name.startswith(_CONNECTION)}
+def is_of_connection(name: str) -> bool:
+    return name.startswith(_CONNECTION)

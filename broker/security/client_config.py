@@ -37,9 +37,13 @@ __all__ = [
     "check_kcat_settings",
     "client_security",
     "client_settings",
+    "lacks_protocol",
     "librdkafka_settings",
+    "names_file",
+    "password_login",
     "portable_settings",
     "read_client_config",
+    "with_kafka_keys",
     "with_librdkafka_settings",
 ]
 
@@ -210,10 +214,8 @@ def client_settings(
     origin = path or "the command line"
     given = {**found, **(overrides or {})}
     # Like Kafka, ignore the blanks around a value.
-    settings = {_LIBRDKAFKA_KEYS.get(key, key): _filled(given, key, origin).strip() for key in given}
-    if _AUTHORITIES in given and settings["ssl.truststore.location"] == _PROBE:
-        del settings["ssl.truststore.location"]
-    if "security.protocol" not in settings and any(map(settings.get, _LOGINS_AND_STORES)):
+    settings = {key: _filled(given, key, origin).strip() for key in given}
+    if lacks_protocol(settings):
         sentence = f"{origin} has no security.protocol, so connections have no login and no TLS"
         if not like_kafka:
             raise ConfigError(f"{sentence}: set it to one of {', '.join(SECURITY_PROTOCOLS)}", key=None)
@@ -221,14 +223,50 @@ def client_settings(
     protocol = settings["security.protocol"] = settings.get("security.protocol", "PLAINTEXT").upper()
     if protocol not in SECURITY_PROTOCOLS:
         raise ConfigError(f"{origin}: security.protocol must be one of {', '.join(SECURITY_PROTOCOLS)}", key=None)
-    if protocol.endswith("SSL"):
+    settings = with_kafka_keys(settings, origin)
+    if protocol.startswith("SASL_") and not settings.keys() & {"sasl.jaas.config", "sasl.username", "sasl.password"}:
+        settings |= _login_in_jaas_file(settings.get("sasl.mechanism", "GSSAPI"))
+    return settings
+
+
+def lacks_protocol(given: Mapping[str, str]) -> bool:
+    """Whether a login or a store has no effect, because security.protocol is missing."""
+    settings = _renamed(given)
+    return "security.protocol" not in settings and any(map(settings.get, _LOGINS_AND_STORES))
+
+
+def with_kafka_keys(given: Mapping[str, str], origin: str) -> dict[str, str]:
+    """Translate librdkafka's settings to Kafka's. This reads the files that they name. Raises ConfigError."""
+    settings = _renamed(given)
+    if settings.get("security.protocol", "").endswith("SSL"):
         _refuse(settings, _UNSUPPORTED_WITH_TLS, origin, "remove it")
         _read_own_certificate(settings, origin)
         if _AUTHORITIES in given and not settings.get("ssl.truststore.certificates"):
             _read_authorities(settings)
-    if protocol.startswith("SASL_") and not settings.keys() & {"sasl.jaas.config", "sasl.username", "sasl.password"}:
-        settings |= _login_in_jaas_file(settings.get("sasl.mechanism", "GSSAPI"))
     return settings
+
+
+def _renamed(given: Mapping[str, str]) -> dict[str, str]:
+    settings = {_LIBRDKAFKA_KEYS.get(key, key): value for key, value in given.items()}
+    if _AUTHORITIES in given and settings["ssl.truststore.location"] == _PROBE:
+        del settings["ssl.truststore.location"]
+    return settings
+
+
+def names_file(key: str, value: str) -> bool:
+    """Whether the value of this client setting is a path."""
+    return key.startswith("ssl.") and key.endswith(".location") and value not in ("", _PROBE)
+
+
+def password_login(given: Mapping[str, str]) -> tuple[str, str] | None:
+    """The user and the password with which these settings log in. None if they have none, or an invalid one."""
+    settings = _renamed(given)
+    if settings.get("sasl.mechanism") not in PASSWORD_MECHANISMS:
+        return None
+    try:
+        return _user_and_password("the settings", settings)
+    except ConfigError:
+        return None
 
 
 def _filled(settings: Mapping[str, str], key: str, origin: str) -> str:

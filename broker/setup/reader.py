@@ -30,7 +30,7 @@ from millstream.broker.security import (
     host_problem,
     word_of,
 )
-from millstream.broker.security.client_config import portable_settings
+from millstream.broker.security.client_config import names_file, portable_settings
 from millstream.broker.setup.description import (
     AS_WRITTEN,
     Count,
@@ -49,6 +49,7 @@ from millstream.broker.setup.description import (
     suggestion,
 )
 from millstream.broker.setup.likely_mistakes import check_acl, check_variables, refuse, with_checked_subjects
+from millstream.broker.setup.site_entry import site_mirrors
 from millstream.broker.setup.yaml_tree import Node, read_tree
 from millstream.broker.text.amounts import plain_duration
 from millstream.broker.text.files import read_text_file
@@ -126,7 +127,7 @@ def setup_of(root: Node, environment: Mapping[str, str], *, with_mirrors: bool =
         users={node.name: _user(node, environment) for node in _named(users)},
         acls=_acls(acls),
         quotas=_quotas(quotas),
-        mirrors={node.name: _mirror(node, environment) for node in _named(mirrors) if with_mirrors},
+        mirrors=_mirrors(mirrors, environment) if with_mirrors else {},
         sections=frozenset(own),
     )
     return replace(setup, topics=with_checked_subjects(setup, schemas.entries()))
@@ -308,8 +309,21 @@ def _reference(node: Node, section: Node) -> str:
 # --- mirrors -------------------------------------------------------------------------------------------------------
 
 
-def _mirror(node: Node, environment: Mapping[str, str]) -> Mirror:
-    given = _with_settings(node, (*_MIRROR_KEYS, "command_config", "settings"))
+def _mirrors(section: Node, environment: Mapping[str, str]) -> dict[str, Mirror]:
+    mirrors: dict[str, Mirror] = {}
+    for node in _named(section):
+        for mirror in _mirrors_of_entry(node, environment):
+            if mirror.name in mirrors:
+                raise node.mistake(
+                    f"two entries declare the mirror {mirror.name}, which a site's `receive` or `schema_registry` "
+                    "creates. For a second source, add an entry with `from` and another name"
+                )
+            mirrors[mirror.name] = mirror
+    return mirrors
+
+
+def _mirrors_of_entry(node: Node, environment: Mapping[str, str]) -> list[Mirror]:
+    given = _with_settings(node, (*_MIRROR_KEYS, "receive", "command_config", "settings"))
     if ("to" in given) == ("from" in given):
         raise node.mistake("a mirror needs either `to` or `from`, with the address of the other cluster")
     for key, needed in (("merge", "to"), ("records", "from")):
@@ -319,6 +333,8 @@ def _mirror(node: Node, environment: Mapping[str, str]) -> Mirror:
     own["mirror.direction"] = Setting(node.place, "out" if "to" in given else "in")
     if "merge" in given:
         own["mirror.merge"] = Setting(given["merge"].place, given["merge"].word(("true", "false")))
+    if "receive" in given and ("merge" not in given or own["mirror.merge"].value != "true"):
+        raise given["receive"].mistake("receive needs `to` and `merge: true`")
     settings = _client_settings(given["command_config"]) if "command_config" in given else {}
     for name, entry in given["settings"].entries().items() if "settings" in given else ():
         try:
@@ -327,8 +343,18 @@ def _mirror(node: Node, environment: Mapping[str, str]) -> Mirror:
             raise entry.mistake(f"a mirror has no such setting{suggestion(name, DEFINITIONS)}") from None
         if name in own:
             raise entry.mistake(f"{name} follows from the keys of the mirror: remove it here")
-        settings[name] = Setting(entry.place, _password(entry, environment)) if is_secret(name) else _setting(entry)
-    return Mirror(node.place, node.name, own | settings)
+        settings[name] = _mirror_setting(entry, environment)
+    receive = _setting(given["receive"]) if "receive" in given else None
+    return site_mirrors(Mirror(node.place, node.name, own | settings), receive)
+
+
+def _mirror_setting(node: Node, environment: Mapping[str, str]) -> Setting:
+    """The nodes read the file of a setting. A relative path is resolved here, if it leads to a file beside this one."""
+    if is_secret(node.name):
+        return Setting(node.place, _password(node, environment))
+    setting = _setting(node)
+    path = os.path.abspath(os.path.join(os.path.dirname(node.place.source), setting.value))
+    return Setting(node.place, path) if names_file(node.name, setting.value) and os.path.exists(path) else setting
 
 
 def _client_settings(node: Node) -> dict[str, Setting]:

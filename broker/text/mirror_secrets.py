@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 
 HIDDEN = "(hidden)"
-_SECRET = re.compile(r"pass|secret|jaas|keystore\.key|token|credential|private|user\.info", re.IGNORECASE)
+_SECRET = re.compile(r"pass|secret|jaas|keystore\.key|key\.pem|token|credential|private|user\.info", re.IGNORECASE)
 
 
 def is_secret(name: str) -> bool:

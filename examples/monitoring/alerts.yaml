@@ -88,6 +88,24 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations: *finding
+      - alert: KafkaSiteSilent
+        # For sites that are switched off at night, mute this alert outside their opening hours.
+        expr: max by (namespace, job, site) (millstream_site_silent) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The site {{ $labels.site }} has stopped reporting"
+          description: "Check its power and its link. If it is closed for good: `millstream mirrors remove-site {{ $labels.site }}`"
+      - alert: KafkaSiteFails
+        # A silent site has its own alert, and its last report is outdated.
+        expr: |
+          max by (namespace, job, site) (millstream_site_failing_mirrors > 0 or millstream_site_backlog_age_seconds > 3600)
+            unless max by (namespace, job, site) (millstream_site_silent) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The site {{ $labels.site }} has a failing mirror, or is more than an hour behind"
+          description: "At the centre, `millstream mirrors status {{ $labels.site }}` has its last report."
       - alert: KafkaSlowDisk
         # The quantile is that of the latest commits, so it counts only while there are new ones.
         expr: |

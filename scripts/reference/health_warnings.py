@@ -194,7 +194,8 @@ EXPLANATIONS: Mapping[Kind, tuple[str, str]] = {
         "from its server.",
     ),
     Kind.MIRROR_FAILED: (
-        "A mirror has stopped copying some partitions, cannot begin, or waits after a restore.",
+        "A mirror has stopped copying some partitions, cannot begin, or waits after a restore. Or it has a "
+        "[fault](mirrors.md#outages-and-faults), such as a wrong password.",
         "[`millstream mirrors status`](mirrors.md#states) says why, and what to do.",
     ),
     Kind.MIRROR_BACKLOG: (

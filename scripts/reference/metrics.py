@@ -11,7 +11,14 @@ from collections.abc import Iterator
 from contextlib import suppress
 from types import ModuleType
 
-from millstream.broker.extensions.admin import group_metrics, metrics, mirror_metrics, node_metrics, partition_metrics
+from millstream.broker.extensions.admin import (
+    group_metrics,
+    metrics,
+    mirror_metrics,
+    node_metrics,
+    partition_metrics,
+    site_metrics,
+)
 from reference.markdown import GENERATED, plain, table
 
 # The functions of text_format.py that take the name and the description of a metric.
@@ -41,6 +48,11 @@ SECTIONS = (
     ),
     ("Groups", group_metrics, GROUPS),
     ("Mirrors", mirror_metrics, "All have the labels `mirror` and `topic`."),
+    (
+        "Sites",
+        site_metrics,
+        "All have the label `site`. One node reports each [site](../guides/sites.md).",
+    ),
 )
 
 Variables = dict[str, object]

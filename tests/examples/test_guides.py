@@ -1,13 +1,16 @@
 """Runs the `console` blocks of the guides on real nodes, and compares their output."""
 
 import json
+import os
 import re
 from contextlib import closing
+from functools import partial
 
 import confluent_kafka
 import pytest
-from support.manual import PAGES, Page
+from support.manual import PAGES, Page, settings_of
 from support.processes.broker_process import BrokerProcess
+from support.processes.ports import free_ports
 from support.waiting import wait_until
 
 import millstream
@@ -45,22 +48,53 @@ def test_setup_guide_shows_the_real_output(tmp_path):
         page.run_through("apply exported.yaml")
 
 
-def test_sites_guide_forwards_a_record_that_was_written_while_the_link_was_down(tmp_path):
-    with millstream.Cluster() as centre:
-        places = {"centre:9092": centre.bootstrap}
-        page = guide("sites.md", tmp_path, centre, places)
-        (tmp_path / "site.yaml").write_text(page.localized(page.blocks("yaml")[0]))
-        page.run_through("topics create")
+def test_sites_guide_takes_a_shop_from_its_enrolment_to_its_closing(tmp_path):
+    port, registry_port, shop_registry_port = free_ports(3)
+    places = {"DNS:centre.example.org": "IP:127.0.0.1", "centre.example.org": "127.0.0.1", "0.0.0.0": "127.0.0.1"}
+    places |= {"9093": port, "8081": registry_port, "centre-data": tmp_path / "centre" / "data"}
+    page = Page("../guides/sites.md", tmp_path, "", places)
+    of_centre, of_admin, of_registry = map(page.localized, page.blocks("properties"))
+    enrolment, of_site, registry_line = map(page.localized, page.blocks("yaml"))
+    for name, text in {"admin.properties": of_admin, "shop-17.yaml": enrolment, "site.yaml": of_site}.items():
+        (tmp_path / name).write_text(text)
+    settings = settings_of(of_centre + of_registry)
+    settings |= {name: str(tmp_path / value) for name, value in settings.items() if name.endswith(".location")}
+    centre = BrokerProcess(tmp_path / "centre", settings)
+    shop = BrokerProcess(tmp_path / "shop", {"setup.file": str(tmp_path / "site.yaml")})
+    shop.environment = {**os.environ, "SHOP_PASSWORD": "PASSWORD_OF_SHOP_17"}
+    at_centre = partial(page.use, f"127.0.0.1:{port}", MILLSTREAM_COMMAND_CONFIG="admin.properties")
+    in_shop = partial(
+        page.use,
+        shop.bootstrap,
+        MILLSTREAM_COMMAND_CONFIG="",
+        MILLSTREAM_SCHEMA_REGISTRY=f"http://127.0.0.1:{shop_registry_port}",
+    )
+
+    page.run_through("users set admin")
+    with centre, page:
+        page.run_through("apply")
         centre.stop()
-        with BrokerProcess(tmp_path / "site", {"setup.file": str(tmp_path / "site.yaml")}) as site, page:
-            page.use(site.bootstrap)
-            page.run_through("produce")
+        with shop:
+            page.use(shop.bootstrap, MILLSTREAM_COMMAND_CONFIG="")
+            page.run_through("produce readings")
             centre.start()
-            page.repeat("mirrors status")
-            page.repeat("consume")
+            for words in ("consume prices", "mirrors list", "cluster health"):
+                page.repeat(words)
+            at_centre()
+            page.repeat("consume readings")
             page.repeat("mirrors list")
-            assert [record.value for record in centre.records("readings")] == [b"-18.5"]
-    assert len(page.text.split()) <= 500
+            page.run_through("acls create")
+            shop.stop()
+            (tmp_path / "site.yaml").write_text(f"{of_site}    {registry_line}")
+            shop.settings |= {"schema.registry.enable": "true", "schema.registry.port": str(shop_registry_port)}
+            shop.start()
+            in_shop()
+            page.repeat("schemas list")
+            page.repeat("mirrors sync")
+        at_centre()
+        page.run_through("remove-site")
+        assert "shop-17" not in page.shell("millstream acls list; millstream users list; millstream topics list").stdout
+    assert f"{shop.bootstrap} " not in "".join(re.findall("WARN.*", shop.log_path.read_text()))
 
 
 def test_queue_guide_shows_the_real_output(tmp_path):

@@ -34,9 +34,10 @@ class Page:
         )
         self._shell_state = [f"export MILLSTREAM_BOOTSTRAP_SERVERS={bootstrap}"]
 
-    def use(self, bootstrap: str) -> None:
-        """The next commands go to this cluster."""
+    def use(self, bootstrap: str, **variables: str) -> None:
+        """The next commands go to this cluster, and have these environment variables."""
         self._shell_state.append(f"export MILLSTREAM_BOOTSTRAP_SERVERS={bootstrap}")
+        self._shell_state += [f"export {name}={value}" for name, value in variables.items()]
 
     def blocks(self, language: str) -> list[str]:
         return [textwrap.dedent(block) for block in re.findall(rf"```{language}\n(.*?) *```", self.text, re.DOTALL)]

@@ -21,6 +21,7 @@ pytestmark = pytest.mark.toolchain
 HOUR_MS = 3_600_000
 PARTITIONS = "kafka_server_replicamanager_partitioncount"
 UNCLEAN = "millstream_unclean_start_timestamp_seconds"
+SITE_SILENT, SITE_FAILING = 'millstream_site_silent{site="a"}', 'millstream_site_failing_mirrors{site="a"}'
 OLD, NEW = ('{job="kafka",node="1",instance="' + name + '"}' for name in ("old", "new"))
 DELETED_POD = {f"up{OLD}": "1x10 stale", PARTITIONS + OLD: "5x10 stale"}
 # A sample for each minute, and all alerts that fire after an hour.
@@ -40,6 +41,11 @@ HISTORIES = {
     "remote reads fail": ({'millstream_problems{kind="remote_reads_fail"}': "1x60"}, ["KafkaObjectStoreFails"]),
     "group lags on an older node": ({"kafka_consumergroup_group_max_lag_seconds": "900x60"}, ["KafkaConsumerLag"]),
     "mirror stops": ({f"kafka_mirror_behind_seconds{OLD}": "0+60x60"}, ["KafkaMirrorBehind"]),
+    "site reports": ({SITE_SILENT: "0x60", SITE_FAILING: "0x60"}, []),
+    "site restarts": ({SITE_SILENT: "0x55 1x5", SITE_FAILING: "0x60"}, []),
+    "site is silent": ({SITE_SILENT: "1x60", SITE_FAILING: "1x60"}, ["KafkaSiteSilent"]),
+    "site fails": ({SITE_SILENT: "0x60", SITE_FAILING: "1x60"}, ["KafkaSiteFails"]),
+    "site falls behind": ({'millstream_site_backlog_age_seconds{site="a"}': "3000+60x60"}, ["KafkaSiteFails"]),
     "mirror loses records": ({'millstream_problems{kind="mirror_lost_records"}': "1x60"}, ["KafkaMirrorRecordsAtRisk"]),
 }
 

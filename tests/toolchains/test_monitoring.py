@@ -160,4 +160,6 @@ def test_every_alert_fires_when_its_fault_happens(
         "KafkaMirrorRecordsAtRisk",
         "KafkaNodeCrashes",
         "KafkaObjectStoreFails",
+        "KafkaSiteFails",
+        "KafkaSiteSilent",
     }

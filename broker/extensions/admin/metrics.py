@@ -54,6 +54,7 @@ _FAILURES = {
     ),
     "Fetch": (ErrorCode.UNKNOWN_SERVER_ERROR, ErrorCode.CORRUPT_MESSAGE),
 }
+_SITE_TABLE_PREFIX = "mirror-site."
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +70,16 @@ async def _mirror_lines(services: Services) -> Iterable[str]:
     from millstream.broker.extensions.admin.mirror_metrics import mirror_families, read_mirrors
 
     return mirror_families(await read_mirrors(services))
+
+
+async def _site_lines(services: Services) -> Iterable[str]:
+    tables = [partition for partition in services.partitions if partition.topic.startswith(_SITE_TABLE_PREFIX)]
+    if not tables:
+        return ()
+    from millstream.broker.extensions.admin.site_metrics import read_sites, site_families
+
+    now_ms = services.clock.now_ms()
+    return site_families(await read_sites(tables, now_ms), now_ms)
 
 
 class MetricsPage:
@@ -93,6 +104,7 @@ class MetricsPage:
         if services.quorum.is_leader:
             findings += await findings_of_cluster(services, None, self._slices)
         mirrors = await _mirror_lines(services) if image.mirrors else ()
+        sites = await _site_lines(services)
         shared = services.share_partitions_in_use()
         delayed = {} if shared is None else await shared.delayed_jobs()
         lines = chain(
@@ -103,6 +115,7 @@ class MetricsPage:
             self._controller(image, topics),
             () if tiering is None else tiering_families(tiering, tuple(services.partitions)),
             mirrors,
+            sites,
             group_families(lags, has_partitions=has_partitions),
             () if shared is None else share_group_families(shared, delayed, lambda topic_id: _name_of(image, topic_id)),
             partition_families(replicas.labelled, image, services.node_id) if has_partitions else (),

@@ -18,7 +18,7 @@ from millstream.broker.client.mirrors import (
     TopicStatus,
     Totals,
 )
-from millstream.broker.client.sites import SITE_TOPICS, Site, list_sites
+from millstream.broker.client.sites import SITE_TOPICS, Site, SiteReport, SiteState, list_sites
 from millstream.broker.extensions.console.confirmation import Effect, confirm, is_from_page, preview_page, require_name
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.operations import run_operation
@@ -65,6 +65,12 @@ FINAL = {
 }
 ROWS_MAX = 200
 FAILED = MirrorState.FAILED.name
+_SITE_STYLES = {
+    SiteState.SILENT: "state bad",
+    SiteState.FAILING: "state bad",
+    SiteState.UNKNOWN: "state",
+    SiteState.OK: "state good",
+}
 
 T = TypeVar("T")
 
@@ -110,7 +116,7 @@ async def site_list(visitor: Visitor) -> list[Site]:
     """The sites that merge their records into this cluster. Raises HttpError."""
     if not any(map(SITE_TOPICS.fullmatch, visitor.view.whole(DESCRIBE_CLUSTER).topics_by_name)):
         return []
-    return await run_operation(visitor, lambda client: list_sites(client, HttpError, ROWS_MAX))
+    return await run_operation(visitor, lambda client: list_sites(client, HttpError))
 
 
 async def plan_change(visitor: Visitor, name: str, parameters: Mapping[str, str]) -> MirrorPlan:
@@ -159,19 +165,27 @@ def mirrors_page(mirrors: Sequence[MirrorStatus], sites: Sequence[Site] = ()) ->
 
 
 def _sites(sites: Sequence[Site]) -> Html:
-    rows = [(each.name, each.cluster_id or UNKNOWN, _last_sent(each), each.problem) for each in sites]
-    more = f"The first {ROWS_MAX}. `millstream mirrors list` shows all."
+    columns = ("Site", "State", "Last contact", "Release", "#Backlog", "#Its age", "#Lost offsets", "Problem")
+    more = f"The first {ROWS_MAX} of {len(sites):,}. `millstream mirrors list` shows all."
     return join(
         element("h2", "Sites that merge into this cluster"),
-        table(("Site", "Cluster", "Last sent", "Problem"), rows),
-        element("p", with_code(more), class_="quiet") if len(sites) == ROWS_MAX else None,
+        table(columns, map(_site_row, sites[:ROWS_MAX])),
+        element("p", with_code(more), class_="quiet") if len(sites) > ROWS_MAX else None,
     )
 
 
-def _last_sent(site: Site) -> Html | str:
-    if site.sent_ms is None:
-        return UNKNOWN if site.problem else "never"
-    return time_element(site.sent_ms)
+def _site_row(site: Site) -> Sequence[object]:
+    report = site.report or SiteReport(UNKNOWN)
+    return (
+        element("span", site.name, title=site.cluster_id and f"cluster {site.cluster_id}"),
+        element("span", site.state.lower(), class_=_SITE_STYLES[site.state]),
+        UNKNOWN if site.contact_ms is None else time_element(site.contact_ms),
+        report.release,
+        number(report.backlog),
+        duration(report.backlog_age_s),
+        number(report.lost),
+        join(*(element("p", problem) for problem in site.problems())),
+    )
 
 
 def _mirror_row(mirror: MirrorStatus) -> Sequence[object]:
@@ -181,6 +195,8 @@ def _mirror_row(mirror: MirrorStatus) -> Sequence[object]:
         state = element(
             "span", f"{_other_side(mirror).lower()} not reachable", class_="state bad", title=mirror.problem
         )
+    elif mirror.fault and FAILED not in totals.states:
+        state = element("span", "needs attention", class_="state bad", title=mirror.fault)
     elif mirror.warning:
         state = element("span", "name used twice", class_="state bad", title=mirror.warning)
     else:

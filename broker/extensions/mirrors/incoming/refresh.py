@@ -18,7 +18,7 @@ from millstream.broker.controller.mirrors import TOPICS_MAX, AddMirroredTopics, 
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.event_loop.task_failures import note_failure, note_success, raise_if_stopping
 from millstream.broker.event_loop.tasks import TaskKind, start_task
-from millstream.broker.extensions.mirrors.faults import is_fault
+from millstream.broker.extensions.mirrors.faults import is_fault, unmatched_patterns
 from millstream.broker.extensions.mirrors.first_contact import adopt_cluster
 from millstream.broker.extensions.mirrors.incoming.link import Link, require_same_cluster
 from millstream.broker.extensions.mirrors.incoming.origins import FROM_HERE, find_own
@@ -54,6 +54,8 @@ SYNCS = (
     sync_unselected_state,
     sync_schemas,
 )
+# Those for a mirror that `copies_only_topics`.
+SYNCS_OF_TOPICS = (sync_partitions, sync_topic_settings, sync_schemas)
 # If a function of SYNCS fails, the status lists a skipped item with the name ALL. Its kind comes from the function's
 # name, such as GROUP_OFFSETS for `sync_group_offsets`.
 GROUP_OFFSETS, SHARE_GROUPS = "group offsets", "share groups"
@@ -148,7 +150,11 @@ class Refresher:
             await sync_late_records(run)
         except FAILURES as error:
             run.skip(LATE, ALL, f"nobody knows if there are any: {error}")
-        self.skipped, self.problem, self.fault = run.skipped, "", ""
+        fault = ""
+        if link.settings.copies_only_topics:
+            fault = _fault_of_topics(run, metadata)
+            is_complete &= not run.errors
+        self.skipped, self.problem, self.fault = run.skipped, "", fault
         self.refreshed_ms = self._services.clock.now_ms()
         return is_complete
 
@@ -184,11 +190,24 @@ class Refresher:
 
 async def copy_the_rest(run: MirrorRun) -> None:
     """Copy partition counts, settings, groups, ACLs and schemas. Anything not copied is added to `run.skipped`."""
-    for sync in SYNCS:
+    for sync in SYNCS_OF_TOPICS if run.settings.copies_only_topics else SYNCS:
         try:
             await sync(run)
         except FAILURES as error:
+            run.errors.append(error)
             run.skip(sync.__name__.removeprefix("sync_").replace("_", " "), ALL, str(error))
+
+
+def _fault_of_topics(run: MirrorRun, metadata: SourceMetadata) -> str:
+    """Why a mirror that copies only topics lacks one, or its settings or schemas, until an operator acts. Or "".
+
+    Such a mirror runs at a site, where nobody reads its remarks."""
+    for pattern in unmatched_patterns(run.settings, list(map(run.settings.source_name, metadata.topics))):
+        run.skip("topic", pattern, "the source has no such topic, or the login may not read it")
+    for remark in run.skipped:
+        if remark.kind in ("topic", "topic settings") and remark.name != ALL:
+            return f"{remark.kind} {remark.name}: {remark.why}"
+    return next(map(str, filter(is_fault, run.errors)), "")
 
 
 def wanted_topics(settings: MirrorSettings, metadata: SourceMetadata) -> dict[str, MetadataResponseTopic]:

@@ -25,6 +25,8 @@ class MirrorRun:
     skipped: list[Skipped] = field(default_factory=list)
     # Whether `sync` or `promote` has asked for this refresh.
     on_command: bool = False
+    # The errors of the steps that have failed as a whole. `skipped` has them, too.
+    errors: list[Exception] = field(default_factory=list)
 
     @property
     def image(self) -> MetadataImage:

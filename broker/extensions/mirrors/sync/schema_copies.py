@@ -91,7 +91,7 @@ class OtherRegistry(RegistryClient):
         super().__init__(
             settings.schema_registry_url,
             timeout_s=settings.request_timeout_ms / 1000,
-            tls=tls_context(settings.texts),
+            tls=tls_context(settings.connection),
             login=settings.schema_registry_basic_auth_user_info,
         )
 

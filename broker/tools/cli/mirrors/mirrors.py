@@ -13,6 +13,7 @@ from millstream.broker.text.topic_names import name_partitions
 from millstream.broker.tools.cli.mirrors.create import alter, create, say_deletions
 from millstream.broker.tools.cli.mirrors.options import DryRun, Name, Topics, end_with_differences
 from millstream.broker.tools.cli.mirrors.promote import compare_with_source, copy_late, failover, promote, sync
+from millstream.broker.tools.cli.mirrors.sites import remove_site
 from millstream.broker.tools.cli.mirrors.status import list_all, status
 from millstream.broker.tools.cli.mirrors.unsent import accept_loss, skip
 from millstream.broker.tools.cli.mirrors.verify import verify
@@ -97,6 +98,7 @@ app.command("verify", cls=KafkaCommand)(verify)
 app.command("copy-late", cls=KafkaCommand)(copy_late)
 app.command("skip", cls=KafkaCommand)(skip)
 app.command("accept-loss", cls=KafkaCommand)(accept_loss)
+app.command("remove-site", cls=KafkaCommand)(remove_site)
 
 
 @app.command("delete", cls=KafkaCommand)

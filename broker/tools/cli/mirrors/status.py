@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import UTC, datetime
 
 import msgspec
 
@@ -19,12 +18,14 @@ from millstream.broker.client.mirrors import (
     describe_mirror,
     describe_mirrors,
 )
-from millstream.broker.client.sites import Site, list_sites
+from millstream.broker.client.sites import list_sites
 from millstream.broker.tools.cli.mirrors.options import Name, Topics
 from millstream.broker.tools.cli.mirrors.promote import compare_with_source, not_copied
+from millstream.broker.tools.cli.mirrors.sites import SITE_COLUMNS, show_site, site_row
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import counted, show, show_json, show_rows
 from millstream.broker.wire.mirror_commands import ChangeTopics
+from millstream.protocol import ErrorCode, KafkaError
 
 PARTITION_COLUMNS = {
     "topic": "TOPIC",
@@ -36,11 +37,14 @@ PARTITION_COLUMNS = {
     "lost_records": "LOST",
     "node_id": "NODE",
 }
-SITE_COLUMNS = {"name": "SITE", "cluster_id": "CLUSTER", "last_sent": "LAST SENT", "problem": "PROBLEM"}
 
 
 def list_all(client: Client, as_json: Json = False) -> None:
-    """List the mirrors of this cluster, and the sites that merge their records into it."""
+    """List the mirrors of this cluster, and the sites that merge their records into it.
+
+    Silent sites come first, and then failing ones. BACKLOG counts the offsets that a site had not sent at its last
+    contact, and AGE says for how long this cluster had lacked some.
+    """
     rows = [
         {
             "name": status.name,
@@ -62,7 +66,7 @@ def list_all(client: Client, as_json: Json = False) -> None:
         "lag": "LAG",
         "problem": "PROBLEM",
     }
-    sites = list(map(_site_row, list_sites(client)))
+    sites = list(map(site_row, list_sites(client)))
     if as_json:
         show_json([*rows, *(dict.fromkeys(columns) | site for site in sites)])
         return
@@ -72,18 +76,6 @@ def list_all(client: Client, as_json: Json = False) -> None:
         show("")
     if sites:
         show_rows(sites, columns=SITE_COLUMNS, as_json=False)
-
-
-def _site_row(site: Site) -> dict[str, object]:
-    sent = None if site.sent_ms is None else datetime.fromtimestamp(site.sent_ms // 1000, UTC).isoformat(" ")
-    return {
-        "name": site.name,
-        "is_site": True,
-        "cluster_id": site.cluster_id,
-        "last_sent": sent,
-        "last_sent_ms": site.sent_ms,
-        "problem": site.problem or None,
-    }
 
 
 def _late_problem(status: MirrorStatus) -> str | None:
@@ -107,11 +99,18 @@ def status(client: Client, name: Name, topics: Topics = ".*", as_json: Json = Fa
     """Show the state of each copied partition, how far it is behind, and what it lacks.
 
     LAG is how many offsets the source is ahead. BEHIND is the time since the copy had everything that the source had.
-    LOST counts records that the source deleted before they were copied.
+    LOST counts records that the source deleted before they were copied. At a centre, the name can be that of a site.
     """
     from millstream.broker.text.patterns import name_matcher
 
-    found = describe_mirror(client, name)
+    try:
+        found = describe_mirror(client, name)
+    except KafkaError as error:
+        sites = list_sites(client) if error.code is ErrorCode.RESOURCE_NOT_FOUND else []
+        if (site := next((site for site in sites if site.name == name), None)) is None:
+            raise
+        show_site(site, as_json=as_json)
+        return
     matches, has_topics = name_matcher(topics), bool(found.topics)
     found.topics = [topic for topic in found.topics if matches(topic.name)]
     doubts = _add_late_records(client, found, topics)

@@ -111,7 +111,7 @@ def test_centre_lists_its_sites_and_a_site_shows_its_failed_partition(nodes) -> 
         ["mirrors", "create", "north", "--to", here.bootstrap, "--merge", "-t", "readings", "-b", there.bootstrap]
     )
     waiting.wait_until(lambda: any(each["sent_ms"] for each in console.view("/mirrors")["sites"]))
-    assert f"north {there.services.cluster_id} 20" in text_of(console.page("/mirrors"))
+    assert "north ok 20" in text_of(console.page("/mirrors"))
 
     there.create("large", configs={"max.message.bytes": "50"})
     here.create("large", "a")

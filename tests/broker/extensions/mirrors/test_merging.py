@@ -461,7 +461,7 @@ def test_few_records_linger_and_many_do_not(site, centre):
 def test_site_without_records_is_listed_as_never_having_sent(site, centre, capfd):
     site.merge(centre)
     wait_until(lambda: partition_counts(centre.client, ["mirror-site.north.internal"]))
-    wait_until(lambda: site.services.cluster_id in listed(centre, capfd))
+    wait_until(lambda: site.services.cluster_id in listed(centre, capfd, "--json"))
     assert read_site(centre.client, "north").sent_ms is None
 
     site.create(TOPIC, "A")

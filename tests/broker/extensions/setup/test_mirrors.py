@@ -212,6 +212,39 @@ def test_keys_and_the_client_file_become_settings(tmp_path):
     assert "hunter2" not in repr(setup)
 
 
+@pytest.mark.parametrize(("scheme", "login"), [("https", "site:hunter2"), ("http", None)])
+def test_entry_of_a_site_becomes_two_mirrors_whose_password_reaches_only_an_encrypted_registry(tmp_path, scheme, login):
+    (tmp_path / "ca.pem").touch()
+    keys = ["to: a:1", "merge: true", "topics: b", "receive: [c, d]", f"schema_registry: {scheme}://a"]
+    (tmp_path / "s.yaml").write_text(declared(keys, f"{LOGIN}, linger.ms: 1, ssl.ca.location: ca.pem"))
+
+    mirrors = read_setup(tmp_path / "s.yaml", {"SECRET": "hunter2"}).mirrors
+
+    up, down = mirrors["up"].texts, mirrors["from-centre"].texts
+    shared = {key for key in up if up[key] == down.get(key)}
+    assert up.keys() - shared == {"mirror.direction", "mirror.merge", "topics.include", "linger.ms"}
+    assert (down["topics.include"], down.get("schema.registry.basic.auth.user.info")) == ("c,d", login)
+    assert down["ssl.ca.location"] == str(tmp_path / "ca.pem")
+
+
+def test_site_does_not_start_with_schemas_of_its_own(tmp_path):
+    (tmp_path / "a.avsc").write_text('"string"')
+    config = BrokerConfig.from_properties({"setup.file": str(tmp_path / "s.yaml"), "schema.registry.enable": "true"})
+    mirror = declared(["to: a", "merge: true", "topics: readings", "schema_registry: ''"])
+
+    (tmp_path / "s.yaml").write_text("schemas: {local-value: a.avsc}\n" + mirror)
+    checked_setup(config, metadata=None, brokers_max=1)
+
+    (tmp_path / "s.yaml").write_text("schemas: {readings-value: a.avsc}\n" + mirror)
+    with pytest.raises(SetupError, match="line 1: the mirror up sends records to a centre"):
+        checked_setup(config, metadata=None, brokers_max=1)
+
+
+def test_login_without_a_protocol_is_refused(apply, site, centre):
+    text = declared([f"to: {centre.bootstrap}"], "sasl.username: a, sasl.password: b")
+    assert "set security.protocol" in apply(site, text, code=2).err
+
+
 @pytest.mark.parametrize(
     ("keys", "settings", "message"),
     [
@@ -219,6 +252,8 @@ def test_keys_and_the_client_file_become_settings(tmp_path):
         (["to: a", "from: b"], "", "line 2: a mirror needs either"),
         (["from: a", "merge: true"], "", "line 5: merge needs `to`"),
         (["to: a", "merge: perhaps"], "", "line 5: perhaps is not valid"),
+        (["to: a", "receive: b"], "", "line 5: receive needs `to` and `merge: true`"),
+        (["to: a"], "security.protocol: SSL, ssl.ca.location: none.pem", "ssl.ca.location: none.pem cannot be read"),
         (["target: a"], "", "did you mean to?"),
         (["to: a", "fetch.max.bytes: 1"], "", "put it below `settings:`"),
         (["to: a", "command_config: none"], "", "line 5: .*none does not exist"),
