@@ -116,6 +116,7 @@ class PrivateApiKey(IntEnum):
     DESCRIBE_LOGINS = 10011
     DESCRIBE_CLIENTS = 10012
     WRITE_ROUND = 10013
+    COMPACT_LOG = 10020
 
 
 FIRST_PRIVATE_KEY = min(PrivateApiKey)

@@ -16,6 +16,10 @@ class InvalidArgument(ClientError):
     """What the user has typed is wrong for every cluster, so a retry cannot help."""
 
 
+class UnclearKey(ClientError):
+    """The key of a record may or may not be one that a user has typed. The message continues "The key"."""
+
+
 class InvalidRecord(ClientError):
     """A record cannot be written as it was given."""
 

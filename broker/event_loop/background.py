@@ -55,6 +55,16 @@ class BackgroundTasks:
     def every(self, period_s: float | Callable[[], float], name: str, run: Callable[[], Awaitable[None]]) -> None:
         self._tasks.append(start_task(_repeat(period_s, name, run), TaskKind.VITAL, name=name))
 
+    def whenever(self, event: asyncio.Event, name: str, run: Callable[[], Awaitable[None]]) -> None:
+        """Run the function after each time that `event` is set."""
+
+        async def run_after_event() -> None:
+            await event.wait()
+            event.clear()
+            await run()
+
+        self.every(0, name, run_after_event)
+
     async def stop(self) -> None:
         """Cancel all tasks. Waits for work that was started with `in_worker`."""
         for task in self._tasks:

@@ -28,6 +28,7 @@ from millstream.protocol.api_keys import PrivateApiKey
 # What a client needs for each resource that its request names, or that the response lists.
 _PERMISSIONS: Mapping[int, tuple[Permission, ...]] = {
     ApiKey.PRODUCE: (WRITE_TOPIC,),
+    PrivateApiKey.COMPACT_LOG: (WRITE_TOPIC,),
     ApiKey.FETCH: (READ_TOPIC,),
     ApiKey.LIST_OFFSETS: (DESCRIBE_TOPIC,),
     ApiKey.OFFSET_FOR_LEADER_EPOCH: (

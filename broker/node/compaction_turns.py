@@ -47,7 +47,7 @@ _COORDINATOR_TOPICS = (CONSUMER_OFFSETS, TRANSACTION_STATE)
 
 
 class CompactionTurns:
-    """`lock` is held during a round. `compact` needs it."""
+    """`lock` is held during a round. `compact` needs it. `requested` is set when `run` should not await its period."""
 
     def __init__(
         self,
@@ -65,6 +65,7 @@ class CompactionTurns:
         """`on_ended` gets the log after each compaction. The other arguments are those of `Housekeeping`."""
         self.cleaner = LogCleaner(logs, memory_bytes=lambda: memory_share(config().log_cleaner_dedupe_buffer_size))
         self.lock = asyncio.Lock()
+        self.requested = asyncio.Event()
         self._config = config
         self._clock = clock
         self._partitions = partitions
@@ -89,6 +90,11 @@ class CompactionTurns:
 
     def candidates(self, among: list[PartitionLog] | None = None) -> list[Cleanable]:
         return list(self.cleaner.candidates(self._clock.earliest_ms(), self._high_watermark_of, among))
+
+    def request(self, log: PartitionLog, end_offset: int) -> None:
+        """Compact a log up to `end_offset` as soon as that is possible."""
+        if self.cleaner.request(log, end_offset):
+            self.requested.set()
 
     async def run(self) -> None:
         """Compact until no log is due."""

@@ -158,6 +158,7 @@ class Housekeeping:
         background.every(config.log_retention_check_interval_ms / 1000, "retention", self.apply_retention)
         if config.log_cleaner_enable:
             background.every(self.compactions.period_s, "compaction", self.compactions.run)
+            background.whenever(self.compactions.requested, "requested compaction", self.compactions.run)
         background.every(self.late_transactions.period_s, "late transactions", self.late_transactions.check)
         background.every(OFFLINE_RETRY_S, "offline partitions", self._open_offline)
         background.every(DESCRIPTORS_CHECK_S, "descriptors", self._check_descriptors)

@@ -25,6 +25,7 @@ On each connection a node first requests the other node's versions (ApiVersions,
 uses the newest version that both support. A version stays while the previous release sends it.
 
 Each node sends its own address, because a node that joins only knows the configured addresses.
+CompactLog (10020): `millstream records erase` or the console asks a broker to compact its replica.
 """
 
 from __future__ import annotations
@@ -234,6 +235,18 @@ class CheckLogResponse(Response, api=PrivateApiKey.CHECK_LOG, versions=(0, 0)):
     damage: Array[DamagedOffsets] = field()
     # The reason why the damage could not be repaired. Empty after a successful repair.
     problem: String = ""
+
+
+class CompactLogRequest(Request, api=PrivateApiKey.COMPACT_LOG, versions=(0, 0)):
+    topic: String = ""
+    partition: Int32 = 0
+    # Exclusive. The broker does nothing if this is 0, or beyond the end of its replica.
+    end_offset: Int64 = 0
+
+
+class CompactLogResponse(Response, api=PrivateApiKey.COMPACT_LOG, versions=(0, 0)):
+    error_code: Int16 = 0
+    error_message: NullableString = None
 
 
 class ReadReplicaRequest(Request, api=PrivateApiKey.READ_REPLICA, versions=(0, 0)):

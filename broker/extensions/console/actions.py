@@ -21,6 +21,7 @@ from millstream.broker.extensions.console.mirror_pages import change_mirror
 from millstream.broker.extensions.console.pages import Pages
 from millstream.broker.extensions.console.rendering.html import address
 from millstream.broker.extensions.console.schemas.subject_page import change_subject, register
+from millstream.broker.extensions.console.topics.key_erasure import erase_key
 from millstream.broker.extensions.console.topics.record_deletion import delete_messages
 from millstream.broker.extensions.console.topics.topic_actions import (
     add_partitions,
@@ -136,6 +137,10 @@ async def _change_topic(
         case "stop-copying":
             pages.duplicates.stop_filling(visitor, name)
             return address("topics", name)
+        case "erasure":
+            result = await erase_key(visitor, topic, form)
+            warn_of_change(name, StateChange.DELETE_RECORDS, warn)
+            return Done(address("topics", name), result)
         case "deletion":
             result = await delete_messages(visitor, topic, form)
             warn_of_change(name, StateChange.DELETE_RECORDS, warn)

@@ -9,6 +9,7 @@
 | /topics/NAME/groups | the consumer groups that read the topic |
 | /topics/NAME/send | the form for a new message, filled from the message at `partition` and `offset` if given |
 | /topics/NAME/download | all messages, or those of a page, as a file: `type` |
+| /topics/NAME/erasure | preview of the values that erasing a key removes: `key`, or `partition` and `offset` |
 | /topics/NAME/deletion | preview of which messages would be deleted: `before`, `partition`, `time`, `offset` |
 | /topics/NAME/events | new messages as they arrive, as server-sent events: `bookmark` |
 | /groups | consumer groups: `filter` |

@@ -107,6 +107,7 @@ FORMS = {
     "topics/*/deletion": FormRules(
         DELETE_RECORDS, ("offsets", "confirm"), {"offsets": LIST_MAX}, api=ApiKey.DELETE_RECORDS
     ),
+    "topics/*/erasure": FormRules(WRITE_TOPIC, ("key", "key_type", "skip_unclear", "confirm"), api=ApiKey.PRODUCE),
     "topics/*/delete": FormRules(DELETE_TOPIC, ("confirm",), api=ApiKey.DELETE_TOPICS),
     "nodes/*/settings": FormRules(
         ALTER_CLUSTER_SETTINGS, ("name", "value", "for"), api=ApiKey.INCREMENTAL_ALTER_CONFIGS
@@ -152,6 +153,7 @@ PAGES: Mapping[str, Sequence[str]] = {
     "topics/*/download": (*_MESSAGES, "type"),
     "topics/*/send": ("partition", "offset"),
     "topics/*/deletion": ("before", "partition", "time", "offset"),
+    "topics/*/erasure": ("key", "key_type", "skip_unclear", "partition", "offset"),
     "groups/*/reset": ("to", "topic", "time", "offset"),
     "clients": ("topic", "user", "client-id", "ip", "nodes"),
     "schemas/*": ("left", "right"),

@@ -65,6 +65,13 @@ from millstream.broker.extensions.console.schemas.schemas_page import schemas_pa
 from millstream.broker.extensions.console.schemas.subject_page import subject_page, subject_versions
 from millstream.broker.extensions.console.search import search, search_page
 from millstream.broker.extensions.console.topics.duplicates import Duplicates
+from millstream.broker.extensions.console.topics.key_erasure import (
+    ErasureView,
+    erasure_page,
+    preview_erasure,
+    refused_erasure_page,
+    with_key_of_message,
+)
 from millstream.broker.extensions.console.topics.record_deletion import (
     DeletionView,
     deletion_page,
@@ -168,6 +175,8 @@ class Pages:
             case ["topics", name, "groups"]:
                 readers = await self.groups.of_topic(visitor, visitor.view.existing_topic(name).name)
                 return Found([readers], partial(topic_groups_page, name, readers))
+            case ["topics", name, "erasure"]:
+                return await _erasure(visitor.view.existing_topic(name), query, visitor)
             case ["topics", name, "deletion"]:
                 return await _deletion(visitor.view.existing_topic(name), query, visitor)
         return None
@@ -301,6 +310,15 @@ async def _deletion(topic: TopicImage, query: Parameters, visitor: Visitor) -> F
     except HttpError as error:
         return _to_correct(error, partial(refused_deletion_page, topic, query))
     return Found([DeletionView.of(plan, topic.name)], partial(deletion_page, plan, topic))
+
+
+async def _erasure(topic: TopicImage, query: Parameters, visitor: Visitor) -> Found:
+    try:
+        query = await with_key_of_message(visitor, topic, query)
+        plan = await preview_erasure(visitor, topic, query)
+    except HttpError as error:
+        return _to_correct(error, partial(refused_erasure_page, topic, query))
+    return Found([ErasureView.of(plan)], partial(erasure_page, plan, topic, query))
 
 
 def _to_correct(error: HttpError, form_page: Callable[[str], Html]) -> Found:

@@ -1,8 +1,8 @@
 """When a log is due for compaction, and up to which offset it can be compacted.
 
 It is due when its share of uncompacted bytes reaches `min.cleanable.dirty.ratio`, when a record has waited for
-`max.compaction.lag.ms`, or when its last compaction stopped early. With that lag set, it is also due when tombstones
-have expired, so that a deleted key disappears without a further record.
+`max.compaction.lag.ms`, when an erasure asks for it, or when its last compaction stopped early. With that lag set, it
+is also due when tombstones have expired, so that a deleted key disappears without a further record.
 
 Compaction stops before the first segment that is active, not completely below the high watermark, not yet checkpointed,
 younger than `min.compaction.lag.ms`, or part of a transaction that is open or whose marker is not below the high
@@ -38,7 +38,7 @@ class Cleanable:
     end_offset: int
     clean_bytes: int
     dirty_bytes: int
-    is_overdue: bool  # a record is uncompacted for longer than max.compaction.lag.ms
+    is_overdue: bool  # a record is uncompacted for longer than max.compaction.lag.ms, or an erasure waits
     is_unfinished: bool = False  # the last compaction stopped early, because its memory was used up
     horizon_ms: int | None = None  # the earliest delete horizon of the tombstones in the compacted part, if known
     may_drop_tombstones: bool = False

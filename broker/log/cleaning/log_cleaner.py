@@ -38,6 +38,8 @@ logger = logging.getLogger(__name__)
 RETRY_MS = 60_000
 # The shortest time before a compaction is repeated for the sake of tombstones, which may have to stay.
 TOMBSTONE_RETRY_MS = 1_000
+# The shortest time between two new segments for requested compactions, so that a client cannot flood a log with files.
+REQUESTED_ROLL_MS = 1_000
 # A compaction that runs during the pause of another one gets the memory divided by this.
 PAUSE_MEMORY_DIVISOR = 8
 
@@ -56,6 +58,8 @@ class _History:
     horizon_ms: int | None = None
     tombstones_due_ms: int = 0
     rolled_ms: int = 0
+    # The end offset up to which a client has asked for a compaction.
+    requested_offset: int = 0
     # When the uncompacted segments were first seen with records, by base offset, and whether the log was seen at all.
     seen_ms: dict[int, int] = field(default_factory=dict)
     was_seen: bool = False
@@ -82,13 +86,25 @@ class LogCleaner:
         failed = (log for log, history in self._histories.items() if history.failed_ms is not None)
         return [log for log in failed if log.is_open and log.config.compact and len(log.segments) >= 2]
 
-    def must_roll(self, log: PartitionLog, now_ms: int) -> bool:
-        """Whether `max.compaction.lag.ms` requires a new segment. Raises StorageError.
-
-        That happens at most once in that time. Otherwise records with old timestamps would keep the cleaner busy."""
-        if log.config.max_compaction_lag_ms == LONG_MAX or not log.is_open:
+    def request(self, log: PartitionLog, end_offset: int) -> bool:
+        """Make the log due as soon as it can be compacted up to `end_offset`. False if it lacks such records."""
+        if not (log.is_open and log.config.compact and 0 < end_offset <= log.log_end_offset):
             return False
         history = self._history(log)
+        history.requested_offset = max(history.requested_offset, end_offset)
+        return True
+
+    def must_roll(self, log: PartitionLog, now_ms: int) -> bool:
+        """Whether a `request` or `max.compaction.lag.ms` requires a new segment. Raises StorageError.
+
+        That happens at most once in that time. Otherwise records with old timestamps would keep the cleaner busy."""
+        if not log.is_open:
+            return False
+        history = self._history(log)
+        if log.active.base_offset < history.requested_offset and abs(now_ms - history.rolled_ms) >= REQUESTED_ROLL_MS:
+            return True
+        if log.config.max_compaction_lag_ms == LONG_MAX:
+            return False
         self._note_active(log, history, now_ms)
         is_overdue = has_overdue_active(log, now_ms, history.seen_ms)
         return is_overdue and abs(now_ms - history.rolled_ms) >= log.config.max_compaction_lag_ms
@@ -179,6 +195,7 @@ class LogCleaner:
         has_lag = log.config.max_compaction_lag_ms < LONG_MAX
         return replace(
             work,
+            is_overdue=work.is_overdue or work.first_dirty_offset < history.requested_offset <= work.end_offset,
             is_unfinished=history.planned_end_offset > 0 or history.failed_ms is not None,
             horizon_ms=history.horizon_ms,
             may_drop_tombstones=has_lag and now_ms >= history.tombstones_due_ms and work.end_offset >= offset,

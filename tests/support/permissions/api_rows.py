@@ -52,6 +52,7 @@ def may(*names):
 
 
 RECORDS = [
+    Api(PrivateApiKey.COMPACT_LOG, [TOPIC.WRITE]),
     Api(ApiKey.PRODUCE, [TOPIC.WRITE], PRODUCE, changes=True, until=12),
     Api(ApiKey.PRODUCE, [TOPIC.WRITE], PRODUCE, case="by id", changes=True, since=13),
     Api(

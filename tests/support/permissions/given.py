@@ -45,6 +45,10 @@ def coordinators(scene):
         prepare(scene)
 
 
+def compaction(scene):
+    scene.do(ApiKey.INCREMENTAL_ALTER_CONFIGS, **setting(ResourceType.TOPIC, "$topic", "cleanup.policy", "compact"))
+
+
 def throttled_node(scene):
     name = "leader.replication.throttled.rate"
     scene.do(ApiKey.INCREMENTAL_ALTER_CONFIGS, **setting(ResourceType.BROKER, "1", name, "1000000"))

@@ -24,6 +24,7 @@ from support.permissions.rows import Route
 CREATE = NEW_TOPIC.CREATE | CLUSTER.CREATE
 # A client finds a topic or a group before it uses it.
 READ, WRITE = [TOPIC.DESCRIBE, TOPIC.READ], [TOPIC.DESCRIBE, TOPIC.WRITE]
+ERASE = [TOPIC.READ, TOPIC.WRITE, TOPIC.DESCRIBE_CONFIGS]
 ACL = {"principal": "User:$user", "host": "*", "permission": "allow", "operation": "read", "resource": "topic"}
 ACL |= {"pattern": "literal", "name": "$topic"}
 SIZE = r'"size_bytes": \d'
@@ -65,6 +66,8 @@ TOPICS = [
     Route("GET /topics/$topic/download?type=invalid", READ, fails=400),
     Route("GET /topics/$topic/events", READ),
     Route("GET /topics/$topic/deletion?before=end", [TOPIC.DESCRIBE, TOPIC.DELETE]),
+    Route("GET /topics/$topic/erasure?key=absent", ERASE, {}, [given.compaction]),
+    Route("POST /topics/$topic/erasure", ERASE, {"key": "absent"}, [given.compaction]),
     action("/topics", [CREATE], {"name": "$new"}),
     action("/topics/$topic/partitions", [TOPIC.DESCRIBE, TOPIC.ALTER], {"partitions": 2, "confirm": "$topic"}),
     action("/topics/$topic/settings", [TOPIC.DESCRIBE, TOPIC.ALTER_CONFIGS], {"name": "segment.ms", "value": 10**9}),

@@ -51,6 +51,10 @@ class TopicRow:
     offline_partitions: int
     under_replicated_partitions: int
 
+    @property
+    def may_be_compacted(self) -> bool:
+        return self.retention is None or self.retention.is_compacted
+
 
 @dataclass(frozen=True, slots=True)
 class TopicQuery:

@@ -34,7 +34,7 @@ from millstream.protocol.messages import committed_offsets, groups, share_groups
 from millstream.protocol.messages.configs import DescribeConfigsRequest
 from millstream.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest
 from millstream.protocol.messages.fetch import FetchRequest
-from millstream.protocol.messages.internal import DescribeClientsRequest, DescribeLoginsRequest
+from millstream.protocol.messages.internal import CompactLogRequest, DescribeClientsRequest, DescribeLoginsRequest
 from millstream.protocol.messages.list_offsets import ListOffsetsRequest
 from millstream.protocol.messages.offset_for_leader_epoch import OffsetForLeaderEpochRequest
 from millstream.protocol.messages.produce import ProduceRequest
@@ -98,6 +98,8 @@ def _named_in(request: Request) -> Named | None:
     match request:
         case ProduceRequest(transactional_id=None):
             return {Resource.TOPIC: [each.name for each in request.topic_data]}
+        case CompactLogRequest():
+            return {Resource.TOPIC: [request.topic]}
         case FetchRequest() if request.replica_id != CONSUMER_REPLICA:
             return None
         case FetchRequest() | OffsetForLeaderEpochRequest():

@@ -103,6 +103,7 @@ def messages_section(view: TopicDetails, messages: Messages, query: MessageQuery
         element("nav", *steps, aria_label="More messages, again", class_="steps below")
         if steps and len(found) > COUNTS[0]
         else None,
+        _erasure_link(name, found[0]) if found and query.count == 1 and view.summary.may_be_compacted else None,
         _downloads(name, messages, query) if found or messages.is_partial else None,
         _copying(name, found[0]) if found and query.count == 1 else None,
         id="messages",
@@ -186,6 +187,21 @@ def _downloads(topic: str, messages: Messages, query: MessageQuery) -> Html:
             "span", "Or download ", page, ", with every message that it shows.", id="page-files", hidden=not ranges
         ),
         class_="quiet",
+    )
+
+
+def _erasure_link(topic: str, message: Message) -> Html | None:
+    """For a tombstone, which is also what the console shows after it has sent one."""
+    if message.key.text is None or message.value.text is not None:
+        return None
+    target = address("topics", topic, "erasure", partition=message.partition, offset=message.offset)
+    return element(
+        "p",
+        "Older values of this key stay until a compaction, and for ever if they are in another partition or have ",
+        "another schema. ",
+        element("a", "Erase this key", href=target),
+        " removes them all now.",
+        data_for="changes",
     )
 
 

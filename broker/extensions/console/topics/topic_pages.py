@@ -60,6 +60,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     topic_name_field,
 )
 from millstream.broker.extensions.console.topics.duplicates import duplicate_form, progress_section
+from millstream.broker.extensions.console.topics.key_erasure import erasure_form
 from millstream.broker.extensions.console.topics.record_deletion import deletion_form
 from millstream.broker.extensions.console.topics.retention import Retention
 from millstream.broker.extensions.console.topics.settings import DEFAULT_BUTTON, setting_form, settings_section
@@ -216,6 +217,7 @@ def topic_page(view: TopicDetails, messages: Messages, query: MessageQuery, *, t
         _settings_section(view),
         _permissions_section(view.permissions),
         duplicate_form(row.name),
+        folded_change("Erase a key", erasure_form(row.name, {})) if row.may_be_compacted else None,
         folded_change("Delete messages", deletion_form(row.name, row.partitions, {})),
         deletion(f"Delete {row.name}", address("topics", row.name, "delete")),
     )

@@ -1,9 +1,8 @@
-"""`millstream records delete` and `topics empty` delete the first records of partitions, and `records erase` a key."""
+"""`millstream records delete` and `topics empty` delete the first records of partitions."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import partial
 from typing import Annotated
 
 import typer
@@ -18,13 +17,13 @@ from millstream.broker.operations.record_deletion import (
     plan_deletion_before,
     result_text,
 )
-from millstream.broker.text.number_types import NumberType
 from millstream.broker.text.state_topics import StateChange, warn_of_change
-from millstream.broker.tools.cli.options import Json, SchemaRegistry, Yes, named_partitions, parse_time_ms
+from millstream.broker.tools.cli.options import Json, Yes, named_partitions, parse_time_ms
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
-from millstream.broker.tools.cli.output import raise_all, say, show_json, show_result, show_rows, warn
+from millstream.broker.tools.cli.output import raise_all, say, show_json, show_rows, warn
 from millstream.broker.tools.cli.partitions.reassignment_files import read_offsets
-from millstream.broker.tools.cli.plans import REPORT, ask_always, obtain_consent
+from millstream.broker.tools.cli.plans import REPORT, obtain_consent
+from millstream.broker.tools.cli.topics.key_erasure import erase
 from millstream.protocol import TopicPartition
 
 app = typer.Typer(
@@ -86,45 +85,7 @@ def delete(
     _delete(client, plan, dry_run=dry_run, yes=yes, as_json=as_json)
 
 
-@app.command("erase")
-def erase(
-    client: Client,
-    topic: Annotated[str, typer.Argument(help="Name of a compacted topic.")],
-    key: Annotated[str, typer.Option("--key", "-k", help="The key, as for `millstream consume --key`.")],
-    key_type: Annotated[
-        NumberType | None,
-        typer.Option("--key-type", metavar="TYPE", help=f"Keys are big-endian numbers: {', '.join(NumberType)}."),
-    ] = None,
-    schema_registry: SchemaRegistry = None,
-    dry_run: DryRun = False,
-    yes: Yes = False,
-    as_json: Json = False,
-) -> None:
-    """Erase all values of one key from a compacted topic.
-
-    Finds the key in every partition, asks for a confirmation, and writes tombstones. It ends when no replica returns
-    one of these values any more, or fails after ten minutes. Meanwhile the topic has a lower max.compaction.lag.ms.
-
-    \b
-    Example:
-      millstream records erase customers --key customer-7
-    """
-    # Imported late: these load the producer, and the encoders of schemas.
-    from millstream.broker.operations.erasure import plan_erasure
-    from millstream.broker.tools.cli.records.key_search import KeySearch
-
-    search = KeySearch(client, key, key_type, schema_registry)
-    plan = plan_erasure(client, topic, partial(search.select, topic))
-    if not plan.found:
-        search.explain_empty_result()
-    elif not dry_run:
-        warn_of_change(topic, StateChange.DELETE_RECORDS, warn)
-    ask_always(plan, "erase", yes=yes or dry_run)
-    if plan.found and not dry_run:
-        plan.apply(client, say)
-    rows = [{"topic": topic, "partition": index, "values": each.values} for index, each in sorted(plan.found.items())]
-    message = "This was a dry run. To erase the key, leave out --dry-run." if dry_run else "The values are erased."
-    show_result({"executed": not dry_run, "partitions": rows}, message if rows else "", as_json=as_json)
+app.command("erase")(erase)
 
 
 def empty(
