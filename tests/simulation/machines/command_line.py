@@ -12,8 +12,8 @@ from types import SimpleNamespace
 import pytest
 
 from millstream.broker.client import client, connection
+from millstream.broker.operations import moves
 from millstream.broker.tools.cli.app import run
-from millstream.broker.tools.cli.partitions import moves as partition_moves
 from simulation.machines.world import SimulationStuck
 
 
@@ -25,7 +25,7 @@ def run_command(world, words):
     with pytest.MonkeyPatch.context() as patch, redirect_stdout(output), redirect_stderr(errors):
         for module in (client, connection):
             patch.setattr(module, "dialer", dialer)
-        for module in (client, connection, partition_moves):
+        for module in (client, connection, moves):
             patch.setattr(module, "time", clock)
         patch.setattr("sys.stdin", io.StringIO("lose records\n"))
         status = run(words)
