@@ -72,6 +72,9 @@ class RetentionCheck:
     def is_old(self, timestamp: int | None) -> bool:
         return timestamp is not None and 0 <= timestamp < self._kept_from_ms
 
+    def has_old(self, records: NewRecords) -> bool:
+        return self.is_old(min((time for time in records.timestamps if time is not None and time >= 0), default=None))
+
     @property
     def is_passed(self) -> bool:
         """Whether all records stay, whatever follows."""

@@ -2,10 +2,11 @@
 
 Each stage takes a block of lines or records, as one list for each field. So a record costs no object of its own.
 
-    file ─► readers ─► Lines ─► parsing ─► NewRecords ─► operations/imports
-              ├─ lines             ├─ value_lines       a value, or a key and a value
-              ├─ json_documents    └─ json_import       a whole record
-              └─ csv_rows
+    file ─► layouts ─► readers ─► Lines ─► parsing ─► NewRecords ─► operations/imports
+                         ├─ lines             ├─ value_lines       a value, or a key and a value
+                         ├─ json_documents    └─ json_import       a whole record
+                         ├─ keyed_documents
+                         └─ csv_rows
 
     client/consumer ─► RecordColumns ─► templates or json_export ─► file
 

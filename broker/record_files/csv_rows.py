@@ -1,16 +1,18 @@
 """The reader of CSV and TSV. The module `csv` finds the end of each row, and the row keeps its bytes.
 
 A quotation mark in a quoted cell is doubled (RFC 4180), or follows a backslash (Spark, MySQL). The RFC applies wherever
-the lines follow it.
+the lines follow it. MySQL also writes a backslash before a line break in a cell. Such lines are one row if they then
+have as many cells as the row before them, because a cell of other writers can end with a backslash.
 """
 
 from __future__ import annotations
 
 import csv
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import chain, pairwise
+from typing import NamedTuple
 
 from millstream.broker.record_files.lines import LINE_BYTES_MAX, Lines, WrongFormat
 
@@ -21,13 +23,27 @@ ROW_BYTES_MAX = 1024 * 1024
 # Only the ends of rows matter. So all delimiters become commas, and spaces around quoted cells are left out.
 _CSV, _TSV = bytes.maketrans(b";\t|", b",,,"), bytes.maketrans(b",\t", b"_,")
 _QUOTED_CELL = re.compile(r'(?<![^,\n])(?:"[^"]*")+')
-_ESCAPED = re.compile(rb'\\[\\"]')
+ESCAPED = re.compile(rb'\\[\\"]')
+# A quotation mark that can begin a cell, which then does not end in its line.
+_OPEN_CELL = re.compile(rb'"(?<![^,;\t|\r\n ]")(?:[^"\n]++|"")*+(?:\n|\Z)')
+_BACKSLASH_AT_END = re.compile(rb"\\\r?$", re.MULTILINE)
+# The delimiters inside these parts of a row are text.
+_NO_DELIMITERS = re.compile(rb'\\.|(?<![^,;\t| ])(?:"[^"]*")+', re.DOTALL)
+
+
+class _Shape(NamedTuple):
+    """The delimiters of a row. If it has tabs, the others are text."""
+
+    tabs: int
+    others: int
 
 
 class CsvRows:
     """Reads one input. Inside, EOFError means that a row goes on in lines that are not read yet."""
 
-    def __init__(self, suffix: str) -> None:
+    def __init__(self, suffix: str, skipped_lines: int = 0) -> None:
+        self._skipped_lines = skipped_lines
+        self._previous = b""  # the row before those that are being read
         self._table = _TSV if suffix == ".tsv" else _CSV
         self._lines: list[bytes] = []
         self._is_last = False
@@ -45,7 +61,8 @@ class CsvRows:
             starts = list(range(len(lines) + 1)) if self._are_rows() else [0]
             length = 1
             with suppress(EOFError):
-                while starts[-1] < len(lines) and (length := self._row_length(starts[-1])):
+                while starts[-1] < len(lines) and (length := self._length(starts[-1], count + starts[-1] + 1)):
+                    self._previous = b"\n".join(lines[starts[-1] : starts[-1] + length])
                     starts.append(starts[-1] + length)
             end = starts[-1]
             is_verbatim = end == len(starts) - 1
@@ -54,19 +71,55 @@ class CsvRows:
             yield Lines(numbers, rows, count := count + end, block.read_bytes, is_verbatim)
             if not length:
                 raise WrongFormat(count + 1, "a quoted cell is not closed")
+            self._previous = rows[-1] if rows else self._previous
             del lines[:end]
 
     def _are_rows(self) -> bool:
-        """Fast path of `_row_length`: whether each line is a valid row."""
+        """Fast path of `_length`: whether each line is a valid row."""
         text = b"\n".join(self._lines)
-        if b'"' not in text or b'\\"' in text:
-            return b'"' not in text
+        has_backslash = b"\\" in text
+        if has_backslash and _BACKSLASH_AT_END.search(text):
+            return False
+        if has_backslash and b'\\"' in text:
+            return not (_OPEN_CELL.search(text) or _OPEN_CELL.search(ESCAPED.sub(b"_", text)))
+        if not _OPEN_CELL.search(text):
+            return True
         with suppress(csv.Error):
             return sum(1 for _ in csv.reader(self._outline(text).split("\n"), strict=True)) == len(self._lines)
         return False
 
-    def _row_length(self, start: int) -> int:
-        """The number of lines of the row that begins at `start`. 0 if it is invalid."""
+    def _length(self, start: int, number: int) -> int:
+        """The number of lines of the row that begins at `start`, which is the line `number`. 0 if it is invalid."""
+        length = self._length_by_quotes(start)
+        if length <= 1 and _is_continued(self._lines[start]) and (joined := self._length_by_backslashes(start)) > 1:
+            return joined
+        return length or int(number <= self._skipped_lines)
+
+    def _length_by_backslashes(self, start: int) -> int:
+        wanted = _shape_of(self._previous)
+        lines = self._continued(start, wanted)
+        shape = _shape_of(b"\n".join(lines))
+        if not any(wanted):  # there is no row before, or only a title
+            wanted = _shape_of(b"\n".join(self._continued(start + len(lines), wanted)))
+        if not any(wanted):
+            return len(lines) if len(set(map(_shape_of, lines))) > 1 else 1
+        return len(lines) if shape == wanted else 1
+
+    def _continued(self, start: int, wanted: _Shape) -> list[bytes]:
+        """The lines that backslashes join, until they are too many for a row of the `wanted` shape."""
+        lines: list[bytes] = []
+        size = delimiter_count = 0
+        for line in map(self._lines.__getitem__, range(start, len(self._lines))):
+            lines.append(line)
+            size += len(line) + 1
+            delimiter_count += _shape_of(line).tabs if wanted.tabs else _shape_of(line).others
+            if not _is_continued(line) or size > ROW_BYTES_MAX or 0 < sum(wanted) < delimiter_count:
+                return lines
+        if not self._is_last:
+            raise EOFError
+        return lines
+
+    def _length_by_quotes(self, start: int) -> int:
         if b'"' not in self._lines[start]:
             return 1
         doubled, escaped = self._parsed_length(start), self._parsed_length(start, has_backslashes=True)
@@ -85,13 +138,13 @@ class CsvRows:
         ):
             return 1
         is_closed = len(list(csv.reader([self._outline(line), ""]))) == 2
-        return doubled or escaped or int(is_closed or _ESCAPED.sub(b"", line).count(b'"') % 2 == 0)
+        return doubled or escaped or int(is_closed or ESCAPED.sub(b"", line).count(b'"') % 2 == 0)
 
     def _parsed_length(self, start: int, *, has_backslashes: bool = False) -> int:
         def outlines() -> Iterator[str]:
             size = 0
             for line in map(self._lines.__getitem__, range(start, len(self._lines))):
-                yield self._outline(_ESCAPED.sub(b"_", line) if has_backslashes else line)
+                yield self._outline(ESCAPED.sub(b"_", line) if has_backslashes else line)
                 if (size := size + len(line) + 1) > ROW_BYTES_MAX:
                     return
             if not self._is_last:
@@ -104,3 +157,27 @@ class CsvRows:
 
     def _outline(self, text: bytes) -> str:
         return text.translate(self._table, b" \r").decode("latin-1")
+
+
+def have_equal_columns(rows: Iterable[bytes]) -> bool:
+    """Whether one of the delimiters divides all rows into the same number of cells. It stops as soon as none can."""
+    common: set[tuple[int, int]] | None = None
+    for row in rows:
+        # In one form, a backslash is only text.
+        outlines = [_NO_DELIMITERS.sub(b"", text) for text in {row, row.replace(b"\\", b"_")}]
+        counts = {(sign, outline.count(sign)) for outline in outlines for sign in b",;\t|" if sign in outline}
+        common = counts if common is None else common & counts
+        if not common:
+            return False
+    return True
+
+
+def _is_continued(line: bytes) -> bool:
+    line = line.removesuffix(b"\r")
+    return (len(line) - len(line.rstrip(b"\\"))) % 2 == 1
+
+
+def _shape_of(row: bytes) -> _Shape:
+    outline = _NO_DELIMITERS.sub(b"", row)
+    tabs = outline.count(b"\t")
+    return _Shape(tabs, 0 if tabs else sum(map(outline.count, b",;|")))

@@ -8,9 +8,9 @@ from millstream.broker.client.new_records import NewRecords
 from millstream.broker.operations.imports import Origin, Placement
 from millstream.broker.operations.partitioners import UnknownPartition
 from millstream.broker.record_files.json_import import JsonParser, is_exported
-from millstream.broker.record_files.lines import Content, InvalidLine, Lines
+from millstream.broker.record_files.lines import Content, InvalidLine, Layout, Lines, ReadOptions
 from millstream.broker.record_files.parsing import Encoders, Parser, Reporter
-from millstream.broker.record_files.value_lines import ValueParser, ValueRules
+from millstream.broker.record_files.value_lines import ValueParser, ValueRules, separator_bytes
 from millstream.broker.text.exact_json import read_exactly
 
 
@@ -19,10 +19,24 @@ class InputFormat(StrEnum):
     JSON = "json"
     AVRO_JSON = "avro-json"
 
-    def content(self, key_separator: str | None) -> Content:
-        if self is InputFormat.JSON:
-            return Content.WHOLE_RECORDS
-        return Content.VALUES if key_separator is None else Content.KEYS_AND_VALUES
+    def read_options(
+        self, escape: str, layout: Layout | None, key_separator: str | None, encoders: Encoders
+    ) -> ReadOptions:
+        """`escape` is as in `ReadOptions`. Call `check_layout` before."""
+        content = Content.VALUES if key_separator is None else Content.KEYS_AND_VALUES
+        return ReadOptions(
+            escape,
+            Content.WHOLE_RECORDS if self is InputFormat.JSON else content,
+            layout,
+            separator_bytes(key_separator),
+            list_depth=encoders.value.list_depth if encoders.value else 0,
+            takes_deeper_list=encoders.value is not None and encoders.value.takes_deeper_list,
+        )
+
+    def check_layout(self, layout: Layout | None) -> None:
+        """Raises ValueError."""
+        if layout is Layout.CSV and self is not InputFormat.VALUE:
+            raise ValueError(f"the format {self} cannot have the layout csv")
 
     def parser(self, reporter: Reporter, encoders: Encoders, rules: ValueRules) -> Parser:
         """`rules` do not apply to JSON. For AVRO_JSON, the caller creates the `encoders` with `avro_json`."""

@@ -15,8 +15,7 @@ from itertools import accumulate, chain, islice
 
 import msgspec
 
-from millstream.broker.record_files.json_usual import usual_timestamps
-from millstream.broker.record_files.lines import BLOCK_LINES_MAX, Content, Layout, Lines, WrongFormat
+from millstream.broker.record_files.lines import BLOCK_LINES_MAX, Content, Lines, ReadOptions, WrongFormat
 from millstream.broker.text.exact_json import NOT_DECODED
 
 # A line or a list is parsed as a whole before its first record, so it must fit into memory.
@@ -26,6 +25,7 @@ RETRY_BYTES_MAX = 1024 * 1024
 # Between documents: commas, the Ctrl-Z and byte order marks of concatenated files, and comments of database viewers.
 _MARK = "\xef\xbb\xbf"
 _TOKEN = re.compile(rf"(?>(?:[ \t\r,\x1a]|{_MARK}|(?://|#|--).*|/\*(?s:.*?)\*/)*)(?s:(.))")
+_TOKEN_WITHOUT_COMMENTS = re.compile(rf"(?>(?:[ \t\r,\x1a]|{_MARK})*)(?s:(.))")
 _ITEM = re.compile(r"[^ \t\r\n,]")
 _INDENTATION = re.compile(r"[\r\n][ \t\r\n]*")
 # Only positions matter, so objects and numbers are not built. Unlike msgspec, this accepts the NaN that Python writes.
@@ -37,13 +37,17 @@ _check_object = msgspec.json.Decoder(msgspec.defstruct("Object", [], gc=False)).
 class JsonDocuments:
     """Reads one input. A list stands for its items if it has more levels than the schema's, and several lines.
 
-    A list on one line does so only for whole records, or if it is all that a `.json` file without a schema has."""
+    A list on one line does so only for whole records, or with `may_be_one_list` if it is all that the input has.
+    `is_proof` is for a file that need not be JSON: comments are mistakes then, and only objects are verbatim."""
 
-    def __init__(self, layout: Layout, suffix: str) -> None:
-        self._has_records = layout.content is Content.WHOLE_RECORDS
-        self._may_be_one_list = suffix == ".json" and layout.list_depth is None
-        self._keeps_blank = layout.keeps_blank and not self._has_records
-        self._deeper_list = re.compile(r"\[\s*" * (1 if self._has_records else (layout.list_depth or 0) + 1))
+    def __init__(self, options: ReadOptions, *, may_be_one_list: bool = False, is_proof: bool = False) -> None:
+        self._has_records = options.content is Content.WHOLE_RECORDS
+        self._may_be_one_list = may_be_one_list and not options.takes_deeper_list
+        self._is_proof = is_proof
+        self._token = _TOKEN_WITHOUT_COMMENTS if is_proof else _TOKEN
+        self._skipped_lines = options.skipped_lines
+        self._keeps_blank = options.keeps_blank and not self._has_records
+        self._deeper_list = re.compile(r"\[\s*" * (1 if self._has_records else options.list_depth + 1))
         # The lines that `read` holds are parsed up to `_position`. That is in the line `_line` of the input.
         self._position, self._line = 0, 1
         self._last_number = 0
@@ -71,12 +75,10 @@ class JsonDocuments:
 
     def _usual(self, block: Lines) -> Lines | None:
         """Fast path of `_documents`. None unless each line is one document that is no list of records."""
-        oldest = usual_timestamps(block.texts) if self._has_records else None
-        may_split = self._has_records or (self._may_be_one_list and not self._last_number)
-        if oldest is None and not are_documents(block.texts, _check_object if may_split else _check_any):
+        needs_objects = self._has_records or self._is_proof or (self._may_be_one_list and not self._last_number)
+        if not are_documents(block.texts, _check_object if needs_objects else _check_any):
             return None
-        lines = Lines.after(max(self._line - 1, self._last_number), block.texts, block.read_bytes)
-        return lines._replace(oldest=oldest)
+        return Lines.after(max(self._line - 1, self._last_number), block.texts, block.read_bytes)
 
     def _blocks(self, documents: Iterator[tuple[int, str]], read_bytes: int) -> Iterator[Lines]:
         while some := list(islice(documents, BLOCK_LINES_MAX)):
@@ -90,12 +92,14 @@ class JsonDocuments:
     def _documents(self, text: str, *, is_last: bool) -> Iterator[tuple[int, str]]:
         """Yields each record with its line, up to a mistake, or to a document that further lines could change."""
         is_first = not self._last_number
-        while token := _TOKEN.match(text, position := self._position):
+        while token := self._token.match(text, position := self._position):
             start, line = token.start(1), self._line + text.count("\n", position, token.start(1))
             begins_line, end = text[position - 1] == "\n", token.end()
             if token[1] == "\n":
                 if self._keeps_blank and begins_line and start == position:
                     yield line, ""
+            elif line <= self._skipped_lines and begins_line and self._is_wrong(text, start, line, is_last=is_last):
+                end = text.index("\n", start)
             elif end := self._end_of_document(text, start, line, is_last=is_last):
                 document = text[start:end]
                 is_list = bool(self._deeper_list.match(document))
@@ -114,6 +118,15 @@ class JsonDocuments:
             else:
                 return
             self._position, self._line = end, line + text.count("\n", start, end)
+
+    def _is_wrong(self, text: str, start: int, line: int, *, is_last: bool) -> bool:
+        """Whether a document that begins in this line has a mistake."""
+        line_end = text.index("\n", start)
+        while start < line_end and (end := self._end_of_document(text, start, line, is_last=is_last)):
+            token = self._token.match(text, end)
+            start = token.start(1) if token else line_end
+        mistake, self._mistake = self._mistake, None
+        return mistake is not None
 
     def _end_of_document(self, text: str, start: int, line: int, *, is_last: bool) -> int:
         """0 if the document is unfinished or wrong."""
@@ -153,6 +166,10 @@ def are_documents(texts: Iterable[bytes], check: Callable[[bytes], object] = _ch
     except NOT_DECODED:
         return False
     return True
+
+
+def are_objects(texts: Iterable[bytes]) -> bool:
+    return are_documents(texts, _check_object)
 
 
 def json_end(line: bytes) -> int:

@@ -10,12 +10,12 @@ import base64
 import codecs
 import json
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.record_files.json_export import original_of, plain_field
-from millstream.broker.record_files.json_usual import exported_records, usual_records, usual_timestamps
+from millstream.broker.record_files.json_usual import exported_records, usual_records
 from millstream.broker.record_files.lines import Lines
 from millstream.broker.record_files.parsing import Encoders, Reporter, each_line
 from millstream.broker.schemas.values.framing import SIDES, Side, framed, schema_header, with_schema_header
@@ -24,9 +24,6 @@ from millstream.broker.text.number_types import NumberType
 from millstream.broker.text.printing import excerpt
 from millstream.broker.text.times import looks_like_seconds
 from millstream.protocol.records import Header
-
-if TYPE_CHECKING:
-    from millstream.broker.operations.old_records import RetentionCheck
 
 INTEGER_MAX = 2**63 - 1
 FIELDS = {"key", "key_base64", "value", "value_base64", "headers", "partition", "timestamp", "offset"}
@@ -235,12 +232,6 @@ def _bytes(fields: dict[str, Any], name: str) -> bytes | None:
         return None if text is None else text.encode()
     except UnicodeEncodeError:
         raise ValueError(f'"{name}" is not UTF-8 text') from None
-
-
-def has_old_record(lines: Lines, retention: RetentionCheck) -> bool:
-    """Whether a JSON line may be older than the retention. It encodes no record."""
-    usual = usual_timestamps(lines.texts) if lines.oldest is None else lines.oldest
-    return usual is None or any(map(retention.is_old, usual))
 
 
 def _time(fields: dict[str, Any]) -> int | None:

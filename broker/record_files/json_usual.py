@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 from operator import itemgetter
 from typing import Annotated
 
@@ -45,12 +44,7 @@ class _Line(msgspec.Struct, forbid_unknown_fields=True, gc=False):
     headers: tuple[_Header, ...] | UnsetType = UNSET
 
 
-class _Times(msgspec.Struct, gc=False):
-    timestamp: int = -1
-    ts: int = -1
-
-
-_LINES, _TIMES = msgspec.json.Decoder(_Line), msgspec.json.Decoder(_Times)
+_LINES = msgspec.json.Decoder(_Line)
 _NUMBERS, _TEXTS = msgspec.json.Decoder(list[_Number]), msgspec.json.Decoder(list[str | None])
 
 
@@ -93,16 +87,6 @@ def usual_records(lines: Lines) -> NewRecords | None:
     partitions = [None if row.partition is UNSET else row.partition for row in rows]
     timestamps = [None if row.timestamp is UNSET else row.timestamp for row in rows]
     return NewRecords(lines.numbers, keys, values, headers, partitions, timestamps)
-
-
-def usual_timestamps(lines: Sequence[bytes]) -> list[int] | None:
-    """The lowest number in each field that can be a timestamp, if it is not negative. None if a line is unusual."""
-    try:
-        rows = list(map(_TIMES.decode, lines))
-    except NOT_DECODED:
-        return None
-    own, of_kcat = [row.timestamp for row in rows if row.timestamp >= 0], [row.ts for row in rows if row.ts >= 0]
-    return [min(each) for each in (own, of_kcat) if each]
 
 
 def _bytes(text: str | UnsetType | None, decoded: bytes | UnsetType) -> bytes | None:

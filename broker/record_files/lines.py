@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from enum import Enum, auto
+from enum import Enum, StrEnum, auto
 from io import BytesIO
 from itertools import compress, repeat
 from typing import NamedTuple
@@ -31,15 +31,13 @@ class Lines(NamedTuple):
     """A block of the texts of records, each with the number of its first line.
 
     `last_number` also counts lines that are no records. `read_bytes` is what the block took in the file.
-    `is_verbatim` says that the reader of plain lines would give the same texts. `oldest` has the `usual_timestamps` of
-    whole records, if the reader has found them while it parsed the texts."""
+    `is_verbatim` says that the reader of plain lines would give the same texts."""
 
     numbers: Sequence[int]
     texts: Sequence[bytes]
     last_number: int
     read_bytes: int = 0
     is_verbatim: bool = False
-    oldest: Sequence[int] | None = None
 
     @classmethod
     def after(cls, number: int, texts: Sequence[bytes], read_bytes: int) -> Lines:
@@ -50,27 +48,48 @@ class Lines(NamedTuple):
         return Lines(numbers, texts, self.last_number, self.read_bytes)
 
 
+class Layout(StrEnum):
+    """Where the records of a file end: with each line, each JSON document, or each row of a table."""
+
+    LINES = "lines"
+    JSON = "json"
+    CSV = "csv"
+
+
 class Content(Enum):
     """What the options say about the input."""
 
     VALUES = auto()
-    KEYS_AND_VALUES = auto()  # so it is not JSON
+    KEYS_AND_VALUES = auto()  # so a suffix does not make it JSON
     WHOLE_RECORDS = auto()  # so it is JSON
     LINES = auto()  # as kcat and Kafka's tools read them
 
 
-class Layout(NamedTuple):
+class ReadOptions(NamedTuple):
     """What chooses the reader. `escape` tells the user how to get plain lines instead.
 
-    `keeps_blank` is for callers that give blank lines a meaning. `list_depth` is None if the values have no schema,
-    and else the levels of lists that begin each of them. A trial skips plain lines, which cannot be wrong."""
+    `keeps_blank` is for callers that give blank lines a meaning. `list_depth` is the number of levels of lists that
+    begin each value by its schema, and `takes_deeper_list` says that the schema may accept more.
+
+    The caller leaves out the first `skipped_lines`, so they may have mistakes. With `omits_plain_lines`, it only looks
+    for mistakes, which plain lines cannot have."""
 
     escape: str
     content: Content = Content.VALUES
+    layout: Layout | None = None
+    key_separator: bytes | None = None
     keeps_blank: bool = False
-    list_depth: int | None = None
-    is_trial: bool = False
+    list_depth: int = 0
+    takes_deeper_list: bool = False
+    skipped_lines: int = 0
+    omits_plain_lines: bool = False
     warn: Callable[[str], None] = lambda sentence: None
+
+    def as_written(self) -> ReadOptions | None:
+        """The options for a user who wants each line as it is, or each record of the layout that they have named."""
+        if self.layout in (None, Layout.LINES):
+            return None
+        return self._replace(escape="choose the layout lines", keeps_blank=True)
 
 
 class InvalidLine(ClientError):
@@ -118,7 +137,7 @@ def plain_lines(chunks: Chunks, limit: Callable[[], LineLimit], line_end: bytes 
         yield Lines.after(count, [b"".join(parts).removesuffix(line_end)], 0)
 
 
-def without_blanks(blocks: Iterator[Lines], file: str, layout: Layout, *, is_json: bool) -> Iterator[Lines]:
+def without_blanks(blocks: Iterator[Lines], file: str, options: ReadOptions, *, is_json: bool) -> Iterator[Lines]:
     """Skip the blank lines at the end. Between lines of JSON, also skip the others, and byte order marks."""
     held: list[Lines] = []
     first = count = 0
@@ -141,4 +160,4 @@ def without_blanks(blocks: Iterator[Lines], file: str, layout: Layout, *, is_jso
         yield lines
     if count := count + sum(len(each.texts) for each in held):
         finding = f"{file}, line {first or held[0].numbers[0]}: skipped {count_text(count, 'blank line')}"
-        layout.warn(f"{finding}. If each line is meant as a record, {layout.escape}")
+        options.warn(f"{finding}. If each line is meant as a record, {options.escape}")

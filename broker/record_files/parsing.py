@@ -29,10 +29,6 @@ class Encoders(NamedTuple):
     key: Encoder | None = None
     value: Encoder | None = None
 
-    @property
-    def list_depth(self) -> int | None:
-        return self.value.list_depth if self.value else None
-
 
 NO_SCHEMAS = Encoders()
 

@@ -1,6 +1,7 @@
 """Opens a file of records, and chooses its reader once: by the options, else by the suffix, else by the first line.
 
-The readers are in json_documents.py, csv_rows.py and lines.py. Input without a `Layout` is plain lines.
+The readers are in json_documents.py, keyed_documents.py, csv_rows.py and lines.py. Input without `ReadOptions` is plain
+lines. For input that can be read twice, layouts.py can settle the layout before.
 
 No choice depends on the parts in which the input arrives. Values are bytes, so their encoding does not matter. Only
 input that begins with a byte order mark is changed: the mark is removed, and UTF-16 becomes UTF-8.
@@ -19,8 +20,9 @@ from itertools import chain
 
 from millstream.broker.client.errors import InvalidArgument
 from millstream.broker.platform.real_time import monotonic_s
-from millstream.broker.record_files.csv_rows import CsvRows
+from millstream.broker.record_files.csv_rows import ESCAPED, CsvRows
 from millstream.broker.record_files.json_documents import DOCUMENT_BYTES_MAX, JsonDocuments, json_end
+from millstream.broker.record_files.keyed_documents import keyed_documents
 from millstream.broker.record_files.lines import (
     BLANK,
     BLOCK_LINES_MAX,
@@ -30,6 +32,7 @@ from millstream.broker.record_files.lines import (
     Layout,
     LineLimit,
     Lines,
+    ReadOptions,
     WrongFormat,
     plain_lines,
     without_blanks,
@@ -51,11 +54,17 @@ _NO_TEXT = {
     rb"\x00?([\t\n\r -~]\x00){4}": "UTF-16 without a byte order mark: save it as UTF-8",
 }
 _NO_TEXT_BYTES = 10
+_JSON_SUFFIXES = (".json", ".jsonl", ".ndjson")
+_FIRST_LINE = re.compile(rb"[^\n]*+\n")
+_FIRST_ROW = re.compile(rb'(?:[^"\n]++|(?<![^,;\t|\r])(?:"[^"]*+")++|(?<=[^,;\t|\r"])"++)*+\n')
+_FIRST_ROW_WITH_RETURN = re.compile(rb'(?:[^"\r\n]++|"[^"]*+")*+\r[^\n]')
+# The readers know only line feeds as ends.
+_SWAPPED_ENDS = bytes.maketrans(b"\r\n", b"\n\r")
 
 
 def read_lines(
     file: str | None,
-    layout: Layout | None,
+    options: ReadOptions | None,
     limit: Callable[[], LineLimit] = LineLimit,
     before_wait: Callable[[], None] = lambda: None,
 ) -> Iterator[Lines]:
@@ -63,57 +72,124 @@ def read_lines(
 
     `limit` is called at the first line that is unusually long, and `before_wait` whenever a pipe is slow.
     Raises InvalidLine, or InvalidArgument if the file cannot be read."""
-    return _read(_parts(file, before_wait), file, layout, cache(limit))
+    return _read(parts_of_file(file, before_wait), file, options, cache(limit))
 
 
-def lines_of(content: bytes, file: str, layout: Layout | None) -> Iterator[Lines]:
+def lines_of(content: bytes, file: str, options: ReadOptions | None) -> Iterator[Lines]:
     """`read_lines` for a file whose content is in memory."""
-    return _read(_parts_of(content), file, layout, LineLimit)
+    return _read(parts_of(content), file, options, LineLimit)
+
+
+def text_of(parts: Iterator[bytes], errors: str = "strict") -> tuple[bytes, Chunks]:
+    """The first bytes as they are, and all chunks without a byte order mark. The chunks raise WrongFormat."""
+    head, chunks = _peek(((each, len(each)) for each in parts), _shows_encoding)
+    if (encoding := marked_encoding(head)) != "utf-8":
+        chunks = _as_utf8(chunks, encoding, errors)
+    elif head.startswith(codecs.BOM_UTF8):
+        chunks = ((data[len(codecs.BOM_UTF8) :] if not at else data, size) for at, (data, size) in enumerate(chunks))
+    return head, chunks
+
+
+def is_text(head: bytes) -> bool:
+    return not any(re.match(beginning, head) for beginning in _NO_TEXT)
+
+
+def given_layout(file: str | None, options: ReadOptions) -> Layout | None:
+    """The layout that the options or the suffix name."""
+    if options.layout is not None:
+        return options.layout
+    if options.content in (Content.LINES, Content.WHOLE_RECORDS):
+        return Layout.LINES if options.content is Content.LINES else Layout.JSON
+    if _suffix(file) in (".csv", ".tsv"):
+        return Layout.CSV
+    return Layout.JSON if _suffix(file) in _JSON_SUFFIXES and options.content is Content.VALUES else None
+
+
+def first_line(chunks: Chunks, options: ReadOptions) -> tuple[bytes, bool, Chunks]:
+    """The first line that has a value, whether it opens indented JSON, and all chunks."""
+    if options.content is not Content.VALUES:
+        return b"", False, chunks
+    skipped = b"" if options.keeps_blank else BLANK
+    head, chunks = _peek(chunks, lambda head: _opens_json(head.lstrip(skipped)) is not None)
+    return head.lstrip(skipped).partition(b"\n")[0].strip(), bool(_opens_json(head.lstrip(skipped))), chunks
+
+
+def has_returns_as_ends(chunks: Chunks, layout: Layout) -> tuple[bool, Chunks]:
+    """Whether the lines or rows end with a carriage return alone, and all chunks. A cell can still have a line feed."""
+    first_end = _FIRST_ROW if layout is Layout.CSV else _FIRST_LINE
+
+    def without_line_feed(head: bytes) -> list[bytes]:
+        """The readings of the head in which no line feed ends the first row. A backslash may escape, or be text."""
+        return [text for text in (head, ESCAPED.sub(b"_", head)) if not first_end.match(text)]
+
+    head, chunks = _peek(chunks, lambda head: not without_line_feed(head))
+    if b"\n" not in head:
+        return b"\r" in head.rstrip(b"\r"), chunks
+    return any(map(_FIRST_ROW_WITH_RETURN.match, without_line_feed(head))), chunks
+
+
+def rows_of(chunks: Chunks, file: str | None, options: ReadOptions, limit: Callable[[], LineLimit]) -> Iterator[Lines]:
+    return CsvRows(_suffix(file), options.skipped_lines).read(plain_lines(chunks, limit, b""))
+
+
+def documents_of(chunks: Chunks, options: ReadOptions, reader: JsonDocuments) -> Iterator[Lines]:
+    """The `reader` is for documents without keys."""
+    blocks = plain_lines(chunks, lambda: LineLimit(DOCUMENT_BYTES_MAX))
+    if options.key_separator is None:
+        return reader.read(blocks)
+    return keyed_documents(blocks, options.key_separator, options.skipped_lines)
 
 
 def _read(
-    parts: Iterator[bytes], file: str | None, layout: Layout | None, limit: Callable[[], LineLimit]
+    parts: Iterator[bytes], file: str | None, options: ReadOptions | None, limit: Callable[[], LineLimit]
 ) -> Iterator[Lines]:
-    head, chunks = _peek(((each, len(each)) for each in parts), _shows_encoding)
-    if (encoding := marked_encoding(head)) != "utf-8":
-        chunks = _as_utf8(chunks, encoding, "strict" if layout else "replace")
-        layout = layout and layout._replace(is_trial=False)
-    elif head.startswith(codecs.BOM_UTF8):
-        chunks = ((data[len(codecs.BOM_UTF8) :] if not at else data, size) for at, (data, size) in enumerate(chunks))
+    head, chunks = text_of(parts, "strict" if options else "replace")
+    if options is None:
+        yield from plain_lines(chunks, limit)
+        return
+    if marked_encoding(head) != "utf-8":  # its characters can be damaged
+        options = options._replace(omits_plain_lines=False)
     try:
-        yield from _chosen(head, chunks, file, layout, limit) if layout else plain_lines(chunks, limit)
+        for beginning, kind in _NO_TEXT.items():
+            if re.match(beginning, head):
+                raise WrongFormat(1, f"the input is {kind}")
+        yield from _chosen(chunks, file, options, limit)
     except WrongFormat as error:
-        assert layout is not None
-        raise WrongFormat(error.number, f"{error}. If each line is meant as a record, {layout.escape}") from None
+        raise WrongFormat(error.number, f"{error}. If each line is meant as a record, {options.escape}") from None
 
 
-def _chosen(
-    head: bytes, chunks: Chunks, file: str | None, layout: Layout, limit: Callable[[], LineLimit]
-) -> Iterator[Lines]:
-    for beginning, kind in _NO_TEXT.items():
-        if re.match(beginning, head):
-            raise WrongFormat(1, f"the input is {kind}")
-    if layout.content is Content.LINES:
+def _chosen(chunks: Chunks, file: str | None, options: ReadOptions, limit: Callable[[], LineLimit]) -> Iterator[Lines]:
+    if options.content is Content.LINES and options.layout is None:
         return plain_lines(chunks, limit)
-    suffix, first = os.path.splitext(file or "")[1].lower(), b""
-    is_table, is_json = suffix in (".csv", ".tsv"), layout.content is Content.WHOLE_RECORDS
-    if layout.content is Content.VALUES and not is_table and not (is_json := suffix in (".json", ".jsonl", ".ndjson")):
-        skipped = b"" if layout.keeps_blank else BLANK
-        head, chunks = _peek(chunks, lambda head: _opens_json(head.lstrip(skipped)) is not None)
-        is_json, first = bool(_opens_json(head.lstrip(skipped))), head.lstrip(skipped).partition(b"\n")[0].strip()
-    if is_json:
-        return JsonDocuments(layout, suffix).read(plain_lines(chunks, lambda: LineLimit(DOCUMENT_BYTES_MAX)))
-    if is_table:
-        head, chunks = _peek(chunks, lambda head: b"\n" in head)
-        if b"\n" not in head and b"\r" in head.rstrip(b"\r"):
-            raise WrongFormat(1, "all rows end with a carriage return: convert the file with tr '\\r' '\\n'")
-    elif layout.is_trial:
+    layout, first = given_layout(file, options), b""
+    if layout in (None, Layout.LINES):
+        first, opens_json, chunks = first_line(chunks, options)
+        layout = Layout.JSON if opens_json and layout is None else layout
+    if layout is Layout.JSON:
+        may_be_one_list = options.layout is Layout.JSON or _suffix(file) == ".json"
+        return documents_of(chunks, options, JsonDocuments(options, may_be_one_list=may_be_one_list))
+    if layout is not Layout.CSV and options.omits_plain_lines:
         return iter(())
-    blocks = CsvRows(suffix).read(plain_lines(chunks, limit, b"")) if is_table else plain_lines(chunks, limit)
-    if file is None or layout.keeps_blank:
+    is_swapped = False
+    if layout is not None:
+        is_swapped, chunks = has_returns_as_ends(chunks, layout)
+    if is_swapped:
+        chunks = ((data.translate(_SWAPPED_ENDS), size) for data, size in chunks)
+    blocks = rows_of(chunks, file, options, limit) if layout is Layout.CSV else plain_lines(chunks, limit)
+    if is_swapped:
+        blocks = map(_swapped_back, blocks)
+    if file is None or options.keeps_blank:
         return blocks
     is_json = first.startswith((b"[", b"{")) and json_end(first) == len(first)
-    return without_blanks(blocks, file, layout, is_json=is_json)
+    return without_blanks(blocks, file, options, is_json=is_json)
+
+
+def _suffix(file: str | None) -> str:
+    return os.path.splitext(file or "")[1].lower()
+
+
+def _swapped_back(lines: Lines) -> Lines:
+    return lines._replace(texts=[text.translate(_SWAPPED_ENDS) for text in lines.texts], is_verbatim=False)
 
 
 def _opens_json(head: bytes) -> bool | None:
@@ -152,7 +228,7 @@ def _as_utf8(chunks: Chunks, encoding: str, errors: str) -> Chunks:
         yield text.encode("utf-8", "replace"), size
 
 
-def _parts(file: str | None, before_wait: Callable[[], None]) -> Iterator[bytes]:
+def parts_of_file(file: str | None, before_wait: Callable[[], None] = lambda: None) -> Iterator[bytes]:
     try:
         with open(sys.stdin.fileno() if file is None else file, "rb", closefd=file is not None) as opened:
             yield from _gathered(opened.fileno(), before_wait)
@@ -185,7 +261,7 @@ def _gathered(descriptor: int, before_wait: Callable[[], None]) -> Iterator[byte
         yield b"".join(parts)
 
 
-def _parts_of(content: bytes) -> Iterator[bytes]:
+def parts_of(content: bytes) -> Iterator[bytes]:
     start = 0
     while start < len(content):
         size = CHUNK_BYTES

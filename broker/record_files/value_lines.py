@@ -36,13 +36,17 @@ class ValueRules(NamedTuple):
     like_kcat: bool = False
 
 
+def separator_bytes(key_separator: str | None) -> bytes | None:
+    return None if key_separator is None else unescaped(key_separator).encode("utf-8", "surrogateescape")
+
+
 class ValueParser:
     """A `Parser`."""
 
     def __init__(self, reporter: Reporter, encoders: Encoders, rules: ValueRules) -> None:
         key_separator, key, self._tombstones, self._like_kcat = rules
         self._reporter = reporter
-        self._separator = None if key_separator is None else unescaped(key_separator).encode("utf-8", "surrogateescape")
+        self._separator = separator_bytes(key_separator)
         self._key = None if key is None else key.encode("utf-8", "surrogateescape")
         self._key_schema = encoders.key and (encoders.key, reporter.of_schema("key"))
         self._value_schema = encoders.value and (encoders.value, reporter.of_schema("value"))

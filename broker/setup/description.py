@@ -10,6 +10,7 @@ from millstream.broker.config import ConfigError
 from millstream.broker.config.definition import nearest_name
 from millstream.broker.operations.partitioners import Partitioner
 from millstream.broker.record_files.formats import InputFormat
+from millstream.broker.record_files.lines import Layout
 from millstream.broker.security import Acl
 from millstream.protocol import ErrorCode
 
@@ -72,6 +73,7 @@ class RecordsFile:
     is_as_written: bool = False
     partitioner: Partitioner | None = None
     refusal: SetupError | None = None
+    layout: Layout | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ from millstream.broker.config import ConfigError
 from millstream.broker.operations.mirror_settings import DEFINITIONS, require_known
 from millstream.broker.operations.partitioners import Partitioner
 from millstream.broker.record_files.formats import InputFormat
+from millstream.broker.record_files.lines import Layout
 from millstream.broker.security import (
     CLUSTER_NAME,
     SCRAM_MECHANISMS,
@@ -214,10 +215,15 @@ def _setting(node: Node) -> Setting:
 def _records(node: Node) -> RecordsFile:
     if not isinstance(node.value, dict):
         return RecordsFile(node.place, _path(node), is_as_written=node.style == AS_WRITTEN)
-    given = node.fields(("file", "format", "key_separator", "partitioner"))
+    given = node.fields(("file", "format", "layout", "key_separator", "partitioner"))
     if "file" not in given:
         raise node.mistake("records needs a `file`")
     kind = InputFormat(given["format"].word(list(InputFormat))) if "format" in given else InputFormat.VALUE
+    layout = Layout(given["layout"].word(list(Layout))) if "layout" in given else None
+    try:
+        kind.check_layout(layout)
+    except ValueError as error:
+        raise given["layout"].mistake(str(error)) from None
     separator = given["key_separator"].text() if "key_separator" in given else None
     if separator == "":
         raise given["key_separator"].mistake("key_separator must not be empty")
@@ -225,7 +231,7 @@ def _records(node: Node) -> RecordsFile:
         raise given["key_separator"].mistake("lines of the format json have their own keys: remove key_separator")
     partitioner = Partitioner(given["partitioner"].word(list(Partitioner))) if "partitioner" in given else None
     path, is_as_written = _path(given["file"]), given["file"].style == AS_WRITTEN
-    return RecordsFile(node.place, path, kind, separator, is_as_written, partitioner)
+    return RecordsFile(node.place, path, kind, separator, is_as_written, partitioner, layout=layout)
 
 
 # --- schemas -------------------------------------------------------------------------------------------------------

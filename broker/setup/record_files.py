@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import marshal
+import os
 import time
 from array import array
 from collections import Counter, defaultdict
@@ -17,10 +18,11 @@ from millstream.broker.client.producer import size_of
 from millstream.broker.operations.imports import Placement, Wish
 from millstream.broker.operations.old_records import RetentionCheck, TooOld
 from millstream.broker.operations.partitioners import Partitioner
-from millstream.broker.record_files.formats import placing
-from millstream.broker.record_files.lines import Content, InvalidLine, Layout, LineLimit, Lines, WrongFormat
+from millstream.broker.record_files.formats import InputFormat, placing
+from millstream.broker.record_files.layouts import settled
+from millstream.broker.record_files.lines import InvalidLine, LineLimit, Lines, ReadOptions, WrongFormat
 from millstream.broker.record_files.parsing import Encoders, Reporter, parsed, require_partitions
-from millstream.broker.record_files.readers import read_lines
+from millstream.broker.record_files.readers import parts_of_file, read_lines
 from millstream.broker.record_files.value_lines import ValueRules
 from millstream.broker.schemas.values.framing import SIDES
 from millstream.broker.setup.description import AS_WRITTEN, Place, RecordsFile, SetupError
@@ -199,10 +201,10 @@ def _parsed(
     )
     placement = Placement(partitions, Wish(file.partitioner, file.is_as_written, note, is_compacted=compacts))
     parse = placing(file.format.parser(reporter, encoders, ValueRules(file.key_separator)), placement)
-    layout = Layout(_ESCAPE, file.format.content(file.key_separator), list_depth=encoders.list_depth, warn=warn)
+    options = file.format.read_options(_ESCAPE, file.layout, file.key_separator, encoders)._replace(warn=warn)
     count = size_bytes = 0
     try:
-        for lines in read_lines(file.path, layout if escape else None, lambda: LineLimit(FILE_BYTES_MAX)):
+        for lines in read_lines(file.path, _settled(file, options), lambda: LineLimit(FILE_BYTES_MAX)):
             size_bytes += sum(map(len, lines.texts)) + len(lines.texts)
             if size_bytes > FILE_BYTES_MAX:
                 raise ClientError(f"{file.path} is larger than {FILE_BYTES_MAX >> 20} MiB: use `millstream produce`")
@@ -214,9 +216,17 @@ def _parsed(
     except InvalidLine as error:
         reason = str(error).replace(f"schema {NO_ID}:", "schema:")
         # An earlier release may have filled the topic with the file's plain lines, or with values that are refused now.
-        if any(encoders) or (isinstance(error, WrongFormat) and layout.content is not Content.WHOLE_RECORDS):
+        if any(encoders) or (isinstance(error, WrongFormat) and file.format is not InputFormat.JSON):
             refuse(InvalidLine(error.number, reason))
             return
         raise SetupError(Place(file.path, error.number), reason) from None
     except ClientError as error:
         raise SetupError(file.place, str(error)) from None
+
+
+def _settled(file: RecordsFile, options: ReadOptions) -> ReadOptions | None:
+    if file.is_as_written:
+        return options.as_written()
+    if not os.path.isfile(file.path):
+        return options
+    return settled(partial(parts_of_file, file.path), file.path, options, "add `layout: {}` beside `file`")

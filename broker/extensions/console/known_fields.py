@@ -97,7 +97,7 @@ FORMS = {
     ),
     "topics/*/lines": FormRules(
         WRITE_TOPIC,
-        ("lines", "file_name", "key_separator", "partitioner", *_FORMATS, "as_written"),
+        ("lines", "file_name", "layout", "key_separator", "partitioner", *_FORMATS, "as_written"),
         {"lines": MESSAGE_BYTES_MAX},
         api=ApiKey.PRODUCE,
     ),

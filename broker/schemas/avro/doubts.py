@@ -39,10 +39,13 @@ _DATE_AS_NUMBER = re.compile(r"(?:19|20)[0-9]{2}(?:0[1-9]|1[0-2])(?:0[1-9]|[12][
 _DAY = re.compile(r"[0-9]{4}-?(?:[0-9]{2}-?[0-9]{2}|W[0-9]{2}(?:-?[0-9])?)")
 _USUAL_TIMESTAMP = re.compile(r"....-..-..T..:..:..(?:\.[0-9]{1,3}0*)?(?:Z|[+-]..:..)?")
 _FRACTION = re.compile(r"([0-9:]+)[.,]([0-9]+)")
+# Nobody writes nine as "09", but those are the two bytes of 123.45. A file with fixed widths has "0012.50".
+_PADDED_NUMBER = re.compile(r"(?!.*[0-9]\.[0-9])(?:[-+]?0[0-9].*| .*|.* )")
 NUMBER_WITH_POINT = re.compile(r"-?[0-9]+\.[0-9]+")
 
 _RAW_FORM = 'Raw bytes need the form {"@bytes": TEXT}, or the format avro-json'
 _NO_DECIMAL = wrong(f'is no decimal number: write only digits and a point, such as "12.50". {_RAW_FORM}')
+_LIKE_BYTES = wrong(f"can be a number or bytes: remove its leading zeros and its spaces. {_RAW_FORM}")
 _UUID_FORM = 'write a UUID such as "123e4567-e89b-12d3-a456-426614174000"'
 _RAW_FORMS = {
     "uuid": _UUID_FORM,
@@ -63,7 +66,9 @@ def logical_doubt(schema: AvroType, value: Any) -> Doubt | None:
     if schema.kind not in ("bytes", "fixed") or not isinstance(value, str):
         return None
     if logical == "decimal":
-        return None if _is_decimal(value) else _NO_DECIMAL
+        if not _is_decimal(value):
+            return _NO_DECIMAL
+        return _LIKE_BYTES if _PADDED_NUMBER.fullmatch(value) else None
     is_raw = logical == "big-decimal" or (schema.kind == "fixed" and len(value) == schema.size)
     if logical in _RAW_FORMS and is_raw and value.isascii() and value.isprintable():
         return wrong(f"would be stored as raw bytes, one for each character: {_RAW_FORMS[logical]}. {_RAW_FORM}")

@@ -55,6 +55,10 @@ class JsonValues:
         self._fast = _fast_validator(documents, self._texts) if engine is None and size <= FAST_SIZE_MAX else None
         self._fast_bytes_max = min(FAST_VALUE_BYTES_MAX, FAST_STEPS_MAX // size)
 
+    @property
+    def takes_list(self) -> bool:
+        return "array" in self._types
+
     def takes_literal(self, value: float | bool | None) -> bool:
         """False if the schema allows strings, but no value of the type of `value`."""
         return _type_of(value) in self._types or "string" not in self._types

@@ -55,7 +55,8 @@ class _Format(NamedTuple):
     `keeps_type` gets another parsed schema, and a value that fits both schemas. It returns whether both write the value
     as the same type. `check_json` exists if values are stored as JSON text, and raises ValueError.
 
-    `list_depth` says how many levels of lists begin each value, if the schema tells.
+    `list_depth` says how many levels of lists begin each value, if the schema tells. With `takes_deeper_list`, a
+    value may have more.
 
     `takes_literal` gets a number, a boolean or None, and returns whether the schema has a type for its kind. It is None
     if each text needs quotation marks."""
@@ -67,6 +68,7 @@ class _Format(NamedTuple):
     check_json: Callable[[bytes], None] | None = None
     list_depth: int = 0
     takes_literal: Callable[[Any], bool] | None = lambda value: True
+    takes_deeper_list: bool = False
 
 
 _FormatOf = Callable[[ValueSchema], _Format]
@@ -97,7 +99,7 @@ class Encoder:
         except (KeyError, ValueError, RecursionError) as error:
             raise ValueError(f"the schema {schema.id} cannot be used: {error}") from None
         self.is_for_text = self._format.is_for_text
-        self.list_depth = self._format.list_depth
+        self.list_depth, self.takes_deeper_list = self._format.list_depth, self._format.takes_deeper_list
         self._schema = schema
         self._find_version = find_version
         self._engine = engine
@@ -207,7 +209,13 @@ def _avro(given: ValueSchema) -> _Format:
     while inner.kind == "array" and inner.items:
         list_depth, inner = list_depth + 1, inner.items
     return _Format(
-        write, is_for_text, schema, partial(keeps_type, schema), None, list_depth, partial(takes_literal, schema)
+        write,
+        is_for_text,
+        schema,
+        partial(keeps_type, schema),
+        list_depth=list_depth,
+        takes_literal=partial(takes_literal, schema),
+        takes_deeper_list=any(branch.kind == "array" for branch in inner.branches),
     )
 
 
@@ -240,7 +248,13 @@ def _json(engine: JsonEngine | None, given: ValueSchema) -> _Format:
         return b"", data
 
     is_for_text = isinstance(values.schema, dict) and "string" in str(values.schema.get("type"))
-    return _Format(write, is_for_text, check_json=values.check, takes_literal=values.takes_literal)
+    return _Format(
+        write,
+        is_for_text,
+        check_json=values.check,
+        takes_literal=values.takes_literal,
+        takes_deeper_list=values.takes_list and not lacks_type,
+    )
 
 
 def _protobuf(given: ValueSchema) -> _Format:

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.record_files.lines import InvalidLine, Layout, LineLimit
+from millstream.broker.record_files.lines import InvalidLine, LineLimit, ReadOptions
 from millstream.broker.record_files.readers import read_lines as read_blocks
 from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.events import EVENT_BYTES, make_event
@@ -113,7 +113,7 @@ def read_lines(path: str, is_as_written: bool = False) -> list[bytes]:
         raise BenchError(f"--payload-file {path} must be a regular file, because each load generator process reads it")
     lines: list[bytes] = []
     size_bytes = 0
-    layout = None if is_as_written else Layout("add --as-written")
+    layout = None if is_as_written else ReadOptions("add --as-written")
     try:
         blocks = read_blocks(path, layout, lambda: LineLimit(FILE_BYTES_MAX))
         for line in (text for block in blocks for text in block.texts):

@@ -7,7 +7,7 @@ import pytest
 from support.record_lines import block_of, line_parser
 
 from millstream.broker.record_files.formats import InputFormat
-from millstream.broker.record_files.lines import InvalidLine, Layout
+from millstream.broker.record_files.lines import InvalidLine, ReadOptions
 from millstream.broker.record_files.parsing import NO_SCHEMAS, Reporter, parsed
 from millstream.broker.record_files.readers import CHUNK_BYTES, lines_of, read_lines
 from millstream.broker.record_files.value_lines import ValueRules
@@ -63,7 +63,7 @@ def test_records_of_a_pipe_are_yielded_before_the_reader_waits(monkeypatch, firs
     with open(read_end) as pipe:
         monkeypatch.setattr(sys, "stdin", pipe)
         os.write(write_end, first)
-        for lines in read_lines(None, Layout(""), before_wait=write_more):
+        for lines in read_lines(None, ReadOptions(""), before_wait=write_more):
             events += lines.texts
 
     assert events == [texts[0], "wait", texts[1], "wait", texts[2]]

@@ -4,11 +4,12 @@ import csv
 import io
 import json
 import random
+import re
 from itertools import pairwise
 
 import pytest
 
-from millstream.broker.record_files.lines import Content, InvalidLine, Layout, LineLimit
+from millstream.broker.record_files.lines import Content, InvalidLine, Layout, LineLimit, ReadOptions
 from millstream.broker.record_files.readers import _read
 
 SEEDS = range(40)
@@ -38,22 +39,23 @@ def saved(rng, text):
     return text.encode(rng.choice(["utf-8", "utf-8", "utf-8-sig", "utf-16", "utf-32"]))
 
 
-def outcome(pieces, name, content):
+def outcome(pieces, name, options):
     """The numbers and texts of the records, and then the refusal, if there is one."""
     found = []
     try:
-        for lines in _read(iter(pieces), name, Layout("", content), LineLimit):
+        for lines in _read(iter(pieces), name, options, LineLimit):
             found += zip(lines.numbers, lines.texts, strict=True)
     except InvalidLine as error:
         found.append((error.number, str(error)))
     return found
 
 
-def read_in_pieces(rng, data, name, content=Content.VALUES):
-    whole = outcome([data] if data else [], name, content)
+def read_in_pieces(rng, data, name, content=Content.VALUES, **others):
+    options = ReadOptions("", content, **others)
+    whole = outcome([data] if data else [], name, options)
     for count in (2, 20, len(data)):
         cuts = sorted({0, len(data), *rng.sample(range(len(data)), min(count, len(data)))})
-        assert outcome([data[start:end] for start, end in pairwise(cuts)], name, content) == whole, (data, cuts)
+        assert outcome([data[start:end] for start, end in pairwise(cuts)], name, options) == whole, (data, cuts)
     return whole
 
 
@@ -84,6 +86,35 @@ def test_documents_are_read_back(layout):
             assert list(numbers) == sorted(set(numbers))
 
 
+def test_documents_with_keys_are_read_back():
+    for rng in map(random.Random, SEEDS):
+        pairs = [(rng.choice(["7", "#a {", '{"a":1}']), value_of(rng, 2)) for _ in range(rng.randrange(1, 6))]
+        text = "\n".join(f"{key}:{dumped(value, rng.choice([None, 2]))}" for key, value in pairs)
+
+        found = read_in_pieces(rng, saved(rng, text), None, layout=Layout.JSON, key_separator=b":")
+
+        for (key, value), (_, record) in zip(pairs, found, strict=True):
+            assert json.loads(record.decode().removeprefix(f"{key}:")) == value
+
+
+@pytest.mark.parametrize("title", ["Exporting 2 documents", "2026 01 31 export", "[INFO] a", '{"a": "b', "/* a */ b"])
+@pytest.mark.parametrize("layout", ["lines", "indented", "list", "indented list"])
+def test_skipped_line_may_be_anything(title, layout):
+    rng = random.Random(0)
+    values = [object_of(rng) for _ in range(3)]
+    data = f"{title}\n{JSON_LAYOUTS[layout][0](values)}".encode()
+
+    found = read_in_pieces(rng, data, "a.json", skipped_lines=1)
+
+    assert [json.loads(text) for number, text in found if number > 1] == values
+
+
+def test_skipped_line_may_open_a_cell_but_no_later_one():
+    found = read_in_pieces(random.Random(0), b'"Prices\n1,a\n2,"b c\n', "a.csv", skipped_lines=1)
+
+    assert [(number, text[:6]) for number, text in found] == [(1, b'"Price'), (2, b"1,a"), (3, "a quot")]
+
+
 def with_doubled_quotes(cells, delimiter):
     csv.writer(text := io.StringIO(), delimiter=delimiter).writerow(cells)
     return text.getvalue().removesuffix("\r\n")
@@ -99,9 +130,20 @@ def test_rows_are_read_back(write, name, delimiter):
     for rng in map(random.Random, SEEDS):
         rows = [write([str(number), text_of(rng), text_of(rng)], delimiter) for number in range(8)]
 
-        found = read_in_pieces(rng, saved(rng, rng.choice(["\n", "\r\n"]).join(rows)), name)
+        found = read_in_pieces(rng, saved(rng, rng.choice(["\n", "\r\n", "\r"]).join(rows)), name)
 
         assert [text for _, text in found] == [each.encode() for each in rows]
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n"])
+def test_rows_of_mysql_are_read_back(end):
+    for rng in map(random.Random, SEEDS):
+        cells = [["a", "b", "c"]] + [[text_of(rng).replace('"', '"x"') for _ in range(3)] for _ in range(8)]
+        rows = ["\t".join(re.sub(r"[\\\t\n]", r"\\\g<0>", cell) for cell in row) for row in cells]
+
+        found = read_in_pieces(rng, saved(rng, end.join([*rows, ""])), "a.tsv")
+
+        assert [text for _, text in found] == [row.encode() for row in rows]
 
 
 @pytest.mark.parametrize("name", ["a.log", None])

@@ -72,6 +72,7 @@ def written(schema, text, kind="AVRO"):
     [
         *[(MONEY, each, '"12.50"') for each in ("12,50", "$5.00", "-£5.00", "1 000", "1,234.5", "5 EUR", "12.5%")],
         *[(MONEY, each, "@bytes") for each in ("9,99", "n/a", "", "d", "N/A\r", "\t1", "1_0", "\x04\xe2")],
+        *[(MONEY, each, "leading zeros.*avro-json") for each in ("09", " 9", "9 ", "-09")],
         (["null", MONEY], "12,50", '"12.50"'),
         (["string", MONEY], {"bytes": "12,50"}, '"12.50"'),
         ({**MONEY, "type": "fixed", "name": "F", "size": 5}, "12,50", '"12.50"'),
@@ -128,6 +129,11 @@ def test_odd_avro_is_stored_with_a_warning(schema, value, read, warning):
     assert found["n"] == read
     assert said.startswith("the field 'n' of the value")
     assert warning in said
+
+
+@pytest.mark.parametrize(("text", "read"), [("0", "0.00"), ("0.5", "0.50"), ("-0.05", "-0.05"), ("0012.50", "12.50")])
+def test_decimal_may_begin_with_a_zero_if_it_has_a_point(text, read):
+    assert written(record(n=MONEY), json.dumps({"n": text})) == ({"n": read}, [])
 
 
 @pytest.mark.parametrize(("schema", "text"), [(TIME, "12.30"), (MOMENT, "2026-01-31T12.30"), (DATE, "2026013112")])

@@ -17,7 +17,7 @@ import pytest
 from millstream.broker.record_files import json_documents
 from millstream.broker.record_files.csv_rows import ROW_BYTES_MAX
 from millstream.broker.record_files.formats import InputFormat
-from millstream.broker.record_files.lines import Layout, Lines
+from millstream.broker.record_files.lines import Layout, Lines, ReadOptions
 from millstream.broker.record_files.parsing import NO_SCHEMAS
 from millstream.broker.record_files.readers import CHUNK_BYTES, read_lines
 from millstream.broker.setup.description import Place, RecordsFile
@@ -76,7 +76,7 @@ def test_lines_of_json_are_read_however_they_were_saved(saved, content):
         "{",
         '{"id": 1\n' + LINES,
         'a\nb\norder = {\n  "id": 1}',
-        LINES + json.dumps(ORDERS, indent=2),
+        LINES + json.dumps([1, 2], indent=2),
         '1,"a\n2,b',
         "int f()\n{\n  g();\n}",
     ],
@@ -130,7 +130,7 @@ def test_comments_without_indented_json_are_records(saved, text):
 def test_indented_values_keep_their_bytes_and_each_has_its_own_line_number(saved):
     file = saved(b'[\n 1.10, "\xe9\xc3\xa0", {\n "a":\n 1e999\n },\n 4\n]')
 
-    blocks = list(read_lines(file.path, Layout("")))
+    blocks = list(read_lines(file.path, ReadOptions("")))
 
     assert [text for each in blocks for text in each.texts] == [b"1.10", b'"\xe9\xc3\xa0"', b'{"a":1e999}', b"4"]
     assert [number for each in blocks for number in each.numbers] == [2, 3, 4, 6]
@@ -155,7 +155,7 @@ def test_large_indented_list_is_not_parsed_again_after_each_block():
     item = [b" {", b'  "a": "%b"' % (b"x" * 100_000), b" }"]
     texts = [[b"[", *item], *[[b" ,", *item]] * 99, [b"]"]]
 
-    blocks = list(json_documents.JsonDocuments(Layout(""), ".json").read(Lines.after(0, each, 0) for each in texts))
+    blocks = list(json_documents.JsonDocuments(ReadOptions("")).read(Lines.after(0, each, 0) for each in texts))
 
     assert sum(len(each.texts) for each in blocks) == 100
     assert len(blocks) < 20  # each parse yields one
@@ -212,9 +212,9 @@ def warnings(file):
 @pytest.mark.parametrize(
     ("text", "found", "skipped"),
     [
-        ("{}\n\n \n\ufeff{}\n\n", [b"{}", b"{}"], ["line 2: skipped 3 blank lines"]),
+        ("{}\n\n \n\ufeff[]\n\n", [b"{}", b"[]"], ["line 2: skipped 3 blank lines"]),
         ("a\n\nb\n \n", [b"a", b"", b"b"], ["line 4: skipped 1 blank line"]),
-        ("1%\r9%\r", [b"1%\r9%"], []),
+        ("1%\r9%\r\n", [b"1%\r9%"], []),
     ],
 )
 def test_one_warning_names_the_blank_lines_that_a_text_file_loses(saved, text, found, skipped):
@@ -238,6 +238,12 @@ def test_one_warning_names_the_blank_lines_that_a_text_file_loses(saved, text, f
         ("r.tsv", ['1\t"a\nb"\tc', "2\td\te"]),
         ("r.tsv", ["a\tb\tc", '1\t"x\n\t\ny"\tz']),
         ("r.tsv", ['1\t"big', '2\tnail 5"']),
+        ("r.tsv", ["1\ta\tb", "2\tc\td\\\ne", "3\tf\\\ng\\\n\t\\N", "4\th\tC:\\\\"]),
+        ("r.tsv", ["1\ta\\\nb\tc", "2\td\\\te\tf"]),
+        ("r.tsv", ["1\ta\\\nb"]),
+        ("r.tsv", ["1\tC:\\", "2\tD:\\", "3\tE:\\"]),
+        ("r.tsv", ["1\tC:\\", "2\tD:", "3\tE:\\", "4\tF:\\", "5\tG:"]),
+        ("r.csv", ["C:\\", "D:\\"]),
         ("r.tsv", ['1\t"big', '2\t5" nail']),
         ("r.tsv", ['1\t"big', "2\tnail", '3\tHe said, "no']),
     ],
@@ -266,7 +272,6 @@ def refusal(file):
         ("r.json", "2026-01-31\n", "line 1: the JSON is not valid"),
         ("r.json", "[" * 100_000, "line 1: the JSON is nested too deeply"),
         ("r.txt", '{\n  _id: ObjectId("7")\n}\n', "line 1: the JSON is not valid"),
-        ("r.csv", "a\rb\r", "line 1: all rows end with a carriage return"),
         ("r.csv", '1,"a\n2,b\n', "line 1: a quoted cell is not closed"),
         ("r.csv", '1,"a\n2,"b\n', "line 1: a quoted cell is not closed"),
         ("r.csv", '1,a\n2,"b', "line 2: a quoted cell is not closed"),
@@ -284,6 +289,65 @@ def test_lines_that_would_be_wrong_records_are_refused(saved, name, text, reason
     with pytest.raises(BenchError, match=reason):
         payload.read_lines(file.path)
     assert not refusal(replace(file, is_as_written=True))
+
+
+@pytest.mark.parametrize(
+    ("text", "separator", "expected"),
+    [
+        ('{"a": 1}{"a": 2}', None, [b'{"a": 1}', b'{"a": 2}']),
+        ('{"a": 1}\n{"a": 2} {"a":\n 3}\n', None, [b'{"a": 1}', b'{"a": 2}', b'{"a":3}']),
+        ('{"a": 1}\r{"a": 2}\r', None, [b'{"a": 1}', b'{"a": 2}']),
+        ('{\r"a": 1}', None, [b'{\r"a": 1}']),
+        ('k:{"a": "}",\n "b": 2}\n\nk:\n{"id": 1}:{\n}\n', ":", [b'{"a": "}","b": 2}', b"", b"{}"]),
+    ],
+)
+def test_file_of_objects_needs_no_suffix(saved, text, separator, expected):
+    assert values(replace(saved(text, "firehose"), key_separator=separator)) == expected
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '{"a": 1}{"a": 2}\ndone',
+        '{"a": 1}{"a": 2}\n-- done',
+        "{}[]",
+        ",,\n,",
+        '12:00:00,1 INFO said "a\n12:00:00,2 INFO b"',
+        '12:00:00,1 INFO a, "b\nc"\n12:00:00,2 INFO d',
+        '"a\nb"\nc',
+        "cc -O2 \\\n  a.c\nld a.o",
+        '1\t"a"\n2\t"b"',
+    ],
+)
+def test_file_that_is_neither_all_objects_nor_a_table_stays_lines(saved, text):
+    file = saved(text, "app.log")
+
+    assert (values(file), refusal(file)) == (text.encode().splitlines(), "")
+
+
+@pytest.mark.parametrize(
+    ("rows", "end", "encoding", "line_count"),
+    [
+        (["1\tlamp", '2\t"a, b\nc"'], "\r\n", "utf-16", 3),
+        (["1;lamp"] * 200 + ['2;"a\nb"'], "\n", "utf-8", 202),
+        (["1\tlamp", "2\ta\\\nb"], "\n", "utf-8", 3),
+        (["tea\t2.50", "cake\t4.00"], "\r", "utf-8", 2),
+        (['"a\nb",c', "1,2"], "\r", "utf-8", 2),
+    ],
+    ids=["Unicode text", "late", "MySQL", "CR", "CR and LF"],
+)
+def test_table_whose_rows_are_not_its_lines_needs_a_layout(saved, rows, end, encoding, line_count):
+    text = end.join([*rows, ""])
+    file = saved(text.encode(encoding), "r.txt")
+
+    assert re.search(r"add `layout: csv`.* add `layout: lines`", refusal(file))
+    assert values(replace(file, layout=Layout.CSV)) == values(saved(text, "r.csv")) == list(map(str.encode, rows))
+    assert len(values(replace(file, layout=Layout.LINES))) == line_count
+
+
+def test_layout_overrules_the_suffix(saved):
+    assert values(replace(saved("[1,\n2]"), layout=Layout.LINES)) == [b"[1,", b"2]"]
+    assert values(replace(saved("[1, 2]", "r.csv"), layout=Layout.JSON, is_as_written=True)) == [b"1", b"2"]
 
 
 def test_replacement_character_is_no_damage(saved):
@@ -321,7 +385,7 @@ def test_quotation_marks_far_apart_are_no_cell(saved):
 
 
 def test_blank_last_line_stays_for_tombstones(saved):
-    layout = Layout("", keeps_blank=True)
+    layout = ReadOptions("", keeps_blank=True)
 
     assert [text for each in read_lines(saved("{}\n\n").path, layout) for text in each.texts] == [b"{}", b""]
 

@@ -30,9 +30,10 @@ from millstream.broker.operations.old_records import TooOld
 from millstream.broker.operations.partitioners import Partitioner, UnknownPartition
 from millstream.broker.record_files.formats import InputFormat, origin_of
 from millstream.broker.record_files.json_import import is_exported
+from millstream.broker.record_files.layouts import settled
 from millstream.broker.record_files.lines import InvalidLine, Layout, Lines
 from millstream.broker.record_files.parsing import Encoders, Parser, Reporter, parsed, require_partitions
-from millstream.broker.record_files.readers import lines_of
+from millstream.broker.record_files.readers import lines_of, parts_of
 from millstream.broker.record_files.value_lines import ValueRules
 from millstream.broker.schemas.values.decoding import Schemas, decode
 from millstream.broker.schemas.values.framing import SIDES, Framed, SchemaUse, framed
@@ -53,9 +54,16 @@ FORMATS = {
     InputFormat.JSON: 'JSON: {"key": "7", "value": "paid"}',
     InputFormat.AVRO_JSON: "A value in Avro's own JSON",
 }
+LAYOUTS = {
+    "": "By the name of the file, or else lines",
+    Layout.LINES: "lines: each line is a message",
+    Layout.JSON: "json: each JSON document is a message",
+    Layout.CSV: "csv: each row of a table is a message",
+}
 AUTO = "auto"
 _FOR_VALUES = ", without the format if each line is only a value."
 _ESCAPE = 'choose "As written"'
+_CHOOSE_LAYOUT = 'choose the "Layout" {}'
 _CHOOSE = f'To send the message, choose the "Partitioner for keys" (partitioner={" or ".join(Partitioner)})'
 _SCHEMA_ADVICE = {side: f'choose a schema in "{side.capitalize()} written as" ({side}_format)' for side in SIDES}
 
@@ -104,7 +112,7 @@ class LineSender:
     ) -> str:
         """Send each line of a form as a message, and return a sentence that says so.
 
-        The fields are `lines`, `file_name`, `as_written`, `format`, `key_separator` and `partitioner`.
+        The fields are `lines`, `file_name`, `as_written`, `format`, `layout`, `key_separator` and `partitioner`.
 
         Raises HttpError. If a line is wrong, nothing is sent. If the brokers refuse some, all others are sent."""
         visitor.require(WRITE_TOPIC, topic.name)
@@ -212,14 +220,24 @@ def _rows(records: Records) -> Iterator[NewRecord]:
 
 def _lines(text: bytes, form: Mapping[str, str], encoders: Encoders, warn: Warn) -> _Packed[Lines]:
     """The lines that are messages. Raises HttpError."""
-    if is_checked(form, "as_written"):
-        return _Packed(Lines, lines_of(text, "", None))
-    content = InputFormat(form.get("format") or InputFormat.VALUE).content(form.get("key_separator") or None)
+    kind, file = InputFormat(form.get("format") or InputFormat.VALUE), form.get("file_name") or "the text"
+    options = kind.read_options(_ESCAPE, _layout(form, kind), form.get("key_separator") or None, encoders)
     keeps_blank = not text.removeprefix(codecs.BOM_UTF8).lstrip().startswith((b"[", b"{"))
-    layout = Layout(_ESCAPE, content, keeps_blank, encoders.list_depth, warn=warn)
+    options = options._replace(keeps_blank=keeps_blank, warn=warn)
     with _naming_the_line():
-        blocks = lines_of(text, form.get("file_name") or "the text", layout)
+        if is_checked(form, "as_written"):
+            return _Packed(Lines, lines_of(text, file, options.as_written()))
+        blocks = lines_of(text, file, settled(lambda: parts_of(text), file, options, _CHOOSE_LAYOUT))
         return _Packed(Lines, (block.where(block.texts) for block in blocks))
+
+
+def _layout(form: Mapping[str, str], kind: InputFormat) -> Layout | None:
+    layout = Layout(one_of(form, "layout", list(Layout), "")) if form.get("layout") else None
+    try:
+        kind.check_layout(layout)
+    except ValueError as error:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent, because {error}") from None
+    return layout
 
 
 def _read(lines: Iterable[Lines], parse: Parser, partitions: int) -> Records:
@@ -296,6 +314,7 @@ def lines_form(topic: str, key_format: Html, value_format: Html) -> Html:
             hidden=True,
         ),
         labelled("Each line is", select("format", [(str(each), text) for each, text in FORMATS.items()], "")),
+        labelled("Layout", select("layout", [(str(layout), text) for layout, text in LAYOUTS.items()], "")),
         labelled("Text between key and value", text_field("key_separator", placeholder="no keys; \\t is a tab")),
         element("input", type="hidden", name="file_name"),
         check_box("as_written", "As written: also blank lines, and parts of JSON or CSV"),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
@@ -21,7 +21,7 @@ from millstream.broker.operations.old_records import RetentionCheck
 from millstream.broker.operations.partitioners import Partitioner
 from millstream.broker.platform.heap import keep_freed_memory
 from millstream.broker.record_files.formats import InputFormat, placing
-from millstream.broker.record_files.lines import Content, Layout, LineLimit
+from millstream.broker.record_files.lines import Content, Layout, LineLimit, Lines
 from millstream.broker.record_files.parsing import NO_SCHEMAS, Encoders, Parser, Reporter, each_line, parsed
 from millstream.broker.record_files.value_lines import ValueRules
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
@@ -116,6 +116,14 @@ def produce(
             "or a value in Avro's own JSON.",
         ),
     ] = InputFormat.VALUE,
+    layout: Annotated[
+        Layout | None,
+        typer.Option(
+            "--layout",
+            help="Where a record ends: with each line, each JSON document, or each row of a table. "
+            "Default: by the suffix of the file, or else lines.",
+        ),
+    ] = None,
     key_separator: Annotated[
         str | None,
         typer.Option(
@@ -178,6 +186,9 @@ def produce(
     Records are sent as soon as their lines are read. A key goes to the same partition as with Kafka's Java client, or
     as with librdkafka if the topic's keys fit only that. A compacted topic whose keys fit neither needs --partitioner.
 
+    A file is checked first, so that nothing is written if it has a mistake. --layout reads indented JSON, or a table
+    with line breaks in its cells, whatever the name of the file.
+
     With --format json, records keep their key, value, headers and timestamp. They also keep their partition, unless
     they are exported from a topic with another number of partitions, or --partition or --partitioner chooses it.
 
@@ -197,13 +208,24 @@ def produce(
     # With both, kcat gives the key to the lines that have none.
     _check_keys(format, key_separator, None if like_kcat and key_separator else key, tombstones=tombstones)
     _check_files(file, value_file or [])  # before the topic is created
+    try:
+        format.check_layout(layout)
+    except ValueError as error:
+        raise typer.BadParameter(str(error), param_hint="--layout") from None
+    if value_file and layout is not None:
+        say_no_effect("--layout", "a whole file is one value")
     if value_file and key_separator is not None:
         say_no_effect("--key-separator", "a whole file is one value")
         key_separator = None
     is_other_tool = like_kcat or current_tool() is not None
     encoders = _encoders(client, topic, schemas, avro_json=format is InputFormat.AVRO_JSON)
     reporter = Reporter(_warning_once(), escape=None if as_written or is_other_tool else AS_WRITTEN)
-    parse = format.parser(reporter, encoders, ValueRules(key_separator, key, tombstones, like_kcat))
+    rules = ValueRules(key_separator, key, tombstones, like_kcat)
+    parse = format.parser(reporter, encoders, rules)
+    options = format.read_options(AS_WRITTEN, layout, key_separator, encoders)
+    # Plain values cannot have a mistake.
+    is_checked = any(encoders) or options.content is not Content.VALUES
+    check = format.parser(Reporter(escape=reporter.escape), encoders, rules) if is_checked else None
     if console_properties:
         if schemas.schema_registry or key or key_separator or tombstones or format is InputFormat.JSON:
             raise typer.BadParameter(
@@ -211,12 +233,12 @@ def produce(
                 param_hint="parse.headers, null.marker and ignore.error",
             )
         properties = Properties(dict(parse_pairs(console_properties, option="--reader-property")))
-        parse = partial(each_line, ConsoleReader(properties))
-    content = Content.KEYS_AND_VALUES if console_properties else format.content(key_separator)
+        parse = check = partial(each_line, ConsoleReader(properties))
+        options = options._replace(content=Content.KEYS_AND_VALUES)
     if is_other_tool and format is not InputFormat.JSON:
-        content = Content.LINES
+        options = options._replace(content=Content.LINES)
     keeps_blank = tombstones or (encoders.value is not None and encoders.value.is_for_text)
-    layout = None if as_written else Layout(AS_WRITTEN, content, keeps_blank, encoders.list_depth, warn=warn)
+    options = options._replace(keeps_blank=keeps_blank, skipped_lines=skip_lines, warn=warn)
     started_s = time.monotonic()
     with needing(client, "WRITE", topic, ["--producer", "--topic", topic]):
         _require_topic(client, topic)
@@ -231,10 +253,11 @@ def produce(
         if partition is None:
             parse = placing(parse, producer.placement, CHOOSE_PARTITION)
         retention = producer.retention if format is InputFormat.JSON and not accept_loss else None
-        source = Source(file, value_file or [], layout, partial(_line_limit, client, topic, compression), skip_lines)
-        _import(
-            source, with_headers(parse, headers) if headers else parse, producer, retention, has_trial=not is_other_tool
-        )
+        limit = partial(_line_limit, client, topic, compression)
+        source = Source(file, value_file or [], options.as_written() if as_written else options, limit, skip_lines)
+        parse = with_headers(parse, headers) if headers else parse
+        trial = source.trial(check, parse, retention) if source.is_regular_file() and not is_other_tool else ()
+        _import(source, trial, parse, producer, retention)
         is_confirmed = producer.confirm()
     if not is_confirmed:
         warn("a broker has not answered in time, so the last records may not be written yet. --timeout waits longer")
@@ -247,12 +270,11 @@ def produce(
 
 
 def _import(
-    source: Source, parse: Parser, producer: Import, retention: RetentionCheck | None, *, has_trial: bool
+    source: Source, trial: Iterable[Lines], parse: Parser, producer: Import, retention: RetentionCheck | None
 ) -> None:
     keep_freed_memory()
     writer = LineImport(producer)
-    if has_trial and source.is_regular_file():
-        writer.check(source.trial(parse, retention))
+    writer.check(trial)
     blocks = (each for lines in source.blocks(before_wait=writer.flush) for each in parsed(lines, parse))
     with progress_bar("Producing", total=os.path.getsize(source.file) if source.file else None) as advance:
         writer.write(blocks if retention is None else within_retention(blocks, retention), advance)

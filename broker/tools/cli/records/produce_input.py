@@ -7,7 +7,6 @@ import re
 import stat
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import dataclass
 
 import typer
@@ -15,12 +14,14 @@ import typer
 from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.operations.old_records import RetentionCheck, TooOld
-from millstream.broker.record_files.json_import import has_old_record
-from millstream.broker.record_files.lines import LINE_BYTES_MAX, InvalidLine, Layout, LineLimit, Lines
+from millstream.broker.record_files.layouts import settled
+from millstream.broker.record_files.lines import LINE_BYTES_MAX, InvalidLine, LineLimit, Lines, ReadOptions
 from millstream.broker.record_files.parsing import Parser, parsed
-from millstream.broker.record_files.readers import read_lines
+from millstream.broker.record_files.readers import parts_of_file, read_lines
 from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.protocol.records import Header
+
+CHOOSE_LAYOUT = "add --layout {}"
 
 
 @dataclass(slots=True)
@@ -29,14 +30,14 @@ class Source:
 
     file: str | None
     value_files: Sequence[str]
-    layout: Layout | None
+    options: ReadOptions | None
     limit: Callable[[], LineLimit]
     skip: int
 
     def blocks(self, before_wait: Callable[[], None]) -> Iterator[Lines]:
         if self.value_files:
             return map(self._without_skipped, _whole_files(self.value_files, self.limit()))
-        return map(self._without_skipped, read_lines(self.file, self.layout, self.limit, before_wait))
+        return map(self._without_skipped, read_lines(self.file, self.options, self.limit, before_wait))
 
     def is_regular_file(self) -> bool:
         """Whether the input can be read twice. Standard input can, if the shell has opened a file for it."""
@@ -46,37 +47,38 @@ class Source:
             return False
         return stat.S_ISREG(mode) and not self.value_files
 
-    def trial(self, parse: Parser, retention: RetentionCheck | None) -> Iterator[Lines]:
-        """Read a regular file in advance, without warnings. `retention` is for lines of JSON.
+    def trial(self, check: Parser | None, parse: Parser, retention: RetentionCheck | None) -> Iterator[Lines]:
+        """Read a regular file in advance, without warnings. `check` is a silent parser, if lines can have mistakes.
 
-        Only a file with old records is parsed in advance, because their partitions decide whether they stay."""
+        `parse` also places the records. It only gets a file with old ones, whose partitions decide if they stay."""
+        start = os.lseek(sys.stdin.fileno(), 0, os.SEEK_CUR) if self.file is None else None
+
+        def rewind() -> None:
+            if start is not None:
+                os.lseek(sys.stdin.fileno(), start, os.SEEK_SET)
+
+        def parts() -> Iterator[bytes]:
+            rewind()
+            return parts_of_file(self.file)
+
+        def from_start() -> Iterator[Lines]:
+            rewind()
+            options = self.options and self.options._replace(warn=lambda sentence: None, omits_plain_lines=not check)
+            return read_lines(self.file, options, self.limit) if options or check else iter(())
+
+        self.options = self.options and settled(parts, self.file, self.options, CHOOSE_LAYOUT)
         has_old, are_verbatim = False, set()
-        with self._rewinding():
-            for lines in self._trial_lines(retention):
-                are_verbatim.add(lines.is_verbatim)
-                if retention is not None and not has_old:
-                    has_old = has_old_record(self._without_skipped(lines), retention)
-                yield lines
+        for lines in from_start():
+            are_verbatim.add(lines.is_verbatim)
+            for _, records in parsed(self._without_skipped(lines), check) if check else ():
+                has_old = has_old or (retention is not None and retention.has_old(records))
+            yield lines
         if are_verbatim == {True}:
-            self.layout = None  # each line is a record, so its JSON or CSV is not parsed again
+            self.options = None  # each line is a record, so its JSON or CSV is not parsed again
         if retention is not None and has_old:
-            with self._rewinding():
-                again = map(self._without_skipped, self._trial_lines(retention))
-                blocks = within_retention((each for lines in again for each in parsed(lines, parse)), retention)
-                yield from (lines for lines, _ in blocks)
-
-    def _trial_lines(self, retention: RetentionCheck | None) -> Iterator[Lines]:
-        layout = self.layout and self.layout._replace(warn=lambda sentence: None, is_trial=True)
-        return read_lines(self.file, layout, self.limit) if layout or retention else iter(())
-
-    @contextmanager
-    def _rewinding(self) -> Iterator[None]:
-        position = os.lseek(sys.stdin.fileno(), 0, os.SEEK_CUR) if self.file is None else None
-        try:
-            yield
-        finally:
-            if position is not None:
-                os.lseek(sys.stdin.fileno(), position, os.SEEK_SET)
+            again = (block for lines in from_start() for block in parsed(self._without_skipped(lines), parse))
+            yield from (lines for lines, _ in within_retention(again, retention))
+        rewind()
 
     def _without_skipped(self, lines: Lines) -> Lines:
         is_early = lines.numbers and lines.numbers[0] <= self.skip

@@ -25,8 +25,10 @@ from millstream.protocol.partitioner import partition_of
         ({"lines": '{"value": "a", "unit": "C"}', "format": "json", "as_written": "true"}, [b"a"]),
         ({"lines": '[1]\n{"value": "a"}\n'}, [b"[1]", b'{"value": "a"}']),
         ({"lines": "[\r 1,\r 2\r]", "file_name": "a.json"}, [b"1", b"2"]),
+        ({"lines": '1\t"a\nb"\n2\tc', "layout": "csv"}, [b'1\t"a\nb"', b"2\tc"]),
+        ({"lines": "{}{}"}, [b"{}", b"{}"]),
     ],
-    ids=["list", "objects", "as written", "CSV", "unknown field", "ordinary", "only CR"],
+    ids=["list", "objects", "as written", "CSV", "unknown field", "ordinary", "only CR", "layout", "joined"],
 )
 def test_import_follows_the_rules_for_files(cluster, console, topic, form, values):
     cluster.create_topic(topic)

@@ -8,7 +8,7 @@ import pytest
 from millstream.broker.extensions.console.console import _form
 from millstream.broker.extensions.console.known_fields import FormRules
 from millstream.broker.extensions.console.messages.line_sending import _records
-from millstream.broker.record_files.lines import Layout
+from millstream.broker.record_files.lines import ReadOptions
 from millstream.broker.record_files.parsing import NO_SCHEMAS
 from millstream.broker.record_files.readers import lines_of
 
@@ -48,7 +48,7 @@ def test_short_lines_are_not_kept_as_objects():
 @pytest.mark.exhaustive
 def test_short_lines_are_checked_in_small_blocks():
     text = b"ab\n" * 90_000
-    layout = Layout("")
+    layout = ReadOptions("")
 
     count, peak_bytes = with_peak_bytes(lambda: sum(len(each.texts) for each in lines_of(text, "lines.txt", layout)))
 

@@ -39,19 +39,35 @@ def values(command):
     return read
 
 
-def test_import_continues_without_duplicates_after_an_invalid_line(command, values, tmp_path):
-    lines = [json.dumps({"key": str(number), "value": f"v{number}"}) for number in range(500)]
-    file = tmp_path / "records.jsonl"
-    file.write_text("\n".join([*lines[:300], "", '{"value": 7}', *lines[301:]]))
-    command("topics", "create", "continued", "--partitions", "3")
+@pytest.mark.parametrize(
+    ("options", "line", "mistake"),
+    [("--format json", '{"value": "%d"}', '{"value": 7}'), ("-K :", "key:%d", "no key")],
+)
+def test_file_with_a_mistake_writes_nothing_unless_that_is_skipped(command, values, tmp_path, options, line, mistake):
+    topic, file = f"mistake{len(options)}", tmp_path / "records"
+    lines = [line % number for number in range(500)]
+    file.write_text("\n".join([*lines[:300], "", mistake, *lines[301:]]))
+    command("topics", "create", topic, "--partitions", "3")
 
-    error = command("produce", "continued", "--format", "json", "-f", str(file), code=1)
+    error = command("produce", topic, *options.split(), "-f", str(file), code=1)
     assert error.startswith("millstream: line 302: ")
-    assert error.endswith("300 records up to line 301 were written. To continue after them, add --skip-lines 301\n")
+    assert error.endswith(" Nothing was written.\n")
 
-    file.write_text("\n".join([*lines[:300], "", *lines[300:], ""]))
-    command("produce", "continued", "--format", "json", "-f", str(file), "--skip-lines", "301")
-    assert sorted(values("continued")) == sorted(f"v{number}" for number in range(500))
+    command("produce", topic, *options.split(), "-f", str(file), "--skip-lines", "302")
+    assert sorted(map(int, values(topic))) == list(range(301, 500))
+
+
+def test_layout_is_named_for_a_table_on_standard_input(command, values, tmp_path, monkeypatch):
+    (file := tmp_path / "notes").write_text('read by the shell\n1\t"a\nb"\n2\tc\n')
+
+    for options, code in (([], 1), (["--layout", "csv"], 0)):
+        with file.open("rb", buffering=0) as source:
+            source.readline()
+            monkeypatch.setattr("sys.stdin", source)
+            assert ("add --layout csv" in command("produce", "table", "-p", "0", *options, code=code)) == bool(code)
+
+    assert values("table") == ['1\t"a\nb"', "2\tc"]
+    assert "layout csv" in command("produce", "table", "-F", "json", "--layout", "csv", code=2)
 
 
 def test_other_records_are_written_when_the_broker_refuses_some(command, values, tmp_path):

@@ -253,6 +253,27 @@ def test_indented_list_is_one_value_if_the_avro_schema_describes_it(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("topic", "kind", "schema", "values"),
+    [
+        ("list-of-avro", "AVRO", "int", [1, 2]),
+        ("list-in-union", "AVRO", ["int", {"type": "array", "items": "int"}], [[1, 2]]),
+        ("list-of-json", "JSON", {"type": "integer"}, [1, 2]),
+        ("list-in-json", "JSON", {"type": "array"}, [[1, 2]]),
+    ],
+)
+def test_list_on_one_line_gives_its_items_unless_the_schema_accepts_it(
+    registry, command, tmp_path, topic, kind, schema, values
+):
+    SchemaRegistryClient({"url": registry[1]}).register_schema(f"{topic}-value", Schema(json.dumps(schema), kind))
+    (tmp_path / "list.json").write_text("[1, 2]")
+
+    command("produce", topic, "-r", registry[1], "--file", str(tmp_path / "list.json"))
+
+    assert [json.loads(line) for line in command("consume", topic, "-r", registry[1]).splitlines()] == values
+
+
+@pytest.mark.slow
 def test_errors_name_the_line_and_what_to_do(registry: tuple[BrokerProcess, str], command: Command) -> None:
     client = SchemaRegistryClient({"url": registry[1]})
     client.register_schema("strict-value", Schema(json.dumps(ITEM), "JSON"))
@@ -263,6 +284,7 @@ def test_errors_name_the_line_and_what_to_do(registry: tuple[BrokerProcess, str]
     )
     assert "has no subject nothing-value" in command("produce", "nothing", *url, lines=b"{}", code=1)
     assert "has no schema with the id 99" in command("produce", "x", *url, "--schema-id", "99", lines=b"{}", code=1)
+    command("produce", "strict", *url, lines=b'{"id": 7}')
     assert "does not answer" in command("consume", "strict", "-r", f"127.0.0.1:{free_ports(1)[0]}", code=1)
     assert "http://127.0.0.1:8081" in command("consume", "strict", "-r", "ftp://alice:secret@host", code=2)
 

@@ -1,0 +1,112 @@
+"""Settles the layout of a file for which neither the options nor the suffix name one.
+
+Only the whole file counts, so it must be one that can be read again:
+
+| the file | result |
+|---|---|
+| the JSON reader accepts it as objects, with or without keys | they are its records |
+| its lines end with a carriage return alone | refused: they can be records, or parts of one |
+| the CSV reader accepts it with equal columns, and its rows are not its lines | refused, for the same reason |
+| any other | it is read like a pipe |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from itertools import islice
+
+from millstream.broker.record_files.csv_rows import have_equal_columns
+from millstream.broker.record_files.json_documents import JsonDocuments
+from millstream.broker.record_files.keyed_documents import value_of
+from millstream.broker.record_files.lines import (
+    BLANK,
+    Chunks,
+    Content,
+    InvalidLine,
+    Layout,
+    LineLimit,
+    Lines,
+    ReadOptions,
+    WrongFormat,
+)
+from millstream.broker.record_files.readers import (
+    documents_of,
+    first_line,
+    given_layout,
+    has_returns_as_ends,
+    is_text,
+    rows_of,
+    text_of,
+)
+
+# Most files are no table, and show that within so many rows.
+FIRST_ROWS = 100
+
+
+def settled(parts: Callable[[], Iterator[bytes]], file: str | None, options: ReadOptions, choose: str) -> ReadOptions:
+    """The options with which to read the file. `parts` reads it from its start.
+
+    `choose` tells the user how to name a layout, which takes the place of its `{}`. Raises WrongFormat."""
+
+    def chunks() -> Chunks:
+        return text_of(parts(), "replace")[1]
+
+    if given_layout(file, options) is not None or not is_text(text_of(parts())[0]) or first_line(chunks(), options)[1]:
+        return options
+    if (for_objects := _for_objects(chunks(), options)) is not None:
+        return for_objects
+    as_rows, as_lines = choose.format(Layout.CSV), choose.format(Layout.LINES)
+    if has_returns_as_ends(chunks(), Layout.CSV)[0]:
+        advice = f"If they are rows of a table, {as_rows}. If each is meant as a record, {as_lines}"
+        raise WrongFormat(1, f"the lines end with a carriage return alone. {advice}")
+    if number := _first_row_of_several_lines(lambda: rows_of(chunks(), file, options, LineLimit), options):
+        advice = f"If each row is meant as a record, {as_rows}. If each line is, {as_lines}"
+        raise WrongFormat(number, f"the file is a table, and a cell has a line break. {advice}")
+    return options
+
+
+def _for_objects(chunks: Chunks, options: ReadOptions) -> ReadOptions | None:
+    """The options for a file that has JSON objects, and nothing else."""
+    separator = options.key_separator
+    if options.content is Content.KEYS_AND_VALUES and separator is None:
+        return None
+    has_objects, is_verbatim = False, True
+    try:
+        for lines in documents_of(chunks, options, JsonDocuments(options, is_proof=True)):
+            if lines.is_verbatim:
+                has_objects = has_objects or bool(lines.texts)
+                continue
+            is_verbatim, values = False, _used(lines, options)
+            if separator is not None:
+                values = [value for text in values if (value := value_of(text, separator))]
+            if not all(value.lstrip().startswith(b"{") for value in values):
+                return None
+            has_objects = has_objects or bool(values)
+    except InvalidLine:
+        return None
+    if not has_objects:
+        return None
+    # If each line is an object, the JSON need not be parsed again.
+    return options._replace(content=Content.LINES) if is_verbatim else options._replace(layout=Layout.JSON)
+
+
+def _first_row_of_several_lines(blocks: Callable[[], Iterator[Lines]], options: ReadOptions) -> int:
+    """Its number. 0 if there is none, or if the file is no table. The cheapest checks come first."""
+
+    def rows() -> Iterator[bytes]:
+        return (row for lines in blocks() for row in _used(lines, options))
+
+    with suppress(InvalidLine):
+        if not have_equal_columns(islice(rows(), FIRST_ROWS)):
+            return 0
+        for lines in blocks():
+            for number, row in () if lines.is_verbatim else zip(lines.numbers, lines.texts, strict=True):
+                if b"\n" in row and number > options.skipped_lines:
+                    return number if have_equal_columns(rows()) else 0
+    return 0
+
+
+def _used(lines: Lines, options: ReadOptions) -> list[bytes]:
+    pairs = zip(lines.numbers, lines.texts, strict=True)
+    return [text for number, text in pairs if number > options.skipped_lines and text.strip(BLANK)]
