@@ -12,6 +12,7 @@ import msgspec
 from millstream.broker.client.mirrors import (
     ACCEPT_LOSS,
     STALLED,
+    STOPPED,
     MirrorStatus,
     Outcome,
     PartitionStatus,
@@ -64,6 +65,13 @@ FINAL = {
     "recover": "The copies lose all records that the source does not have.",
 }
 ROWS_MAX = 200
+# Shown in place of the lag of a promoted topic.
+NOT_COPYING = "none"
+PROMOTED = (
+    "The promotion is complete: all topics of this mirror accept writes, and nothing is copied any more. When you no "
+    "longer need the source, `millstream mirrors delete {}` removes the mirror, and keeps the topics."
+)
+SOURCE_GONE = "The source does not answer, so the mirror cannot look there for records that came after the promotion."
 FAILED = MirrorState.FAILED.name
 _SITE_STYLES = {
     SiteState.SILENT: "state bad",
@@ -191,7 +199,9 @@ def _site_row(site: Site) -> Sequence[object]:
 def _mirror_row(mirror: MirrorStatus) -> Sequence[object]:
     totals = mirror.totals or Totals()
     state: Html | str
-    if mirror.problem:
+    if _is_promoted(totals):
+        state = _state(STOPPED)
+    elif mirror.problem:
         state = element(
             "span", f"{_other_side(mirror).lower()} not reachable", class_="state bad", title=mirror.problem
         )
@@ -210,12 +220,19 @@ def _mirror_row(mirror: MirrorStatus) -> Sequence[object]:
     )
 
 
+def _is_promoted(totals: Totals) -> bool:
+    """Whether all copies have become ordinary topics. The mirror then needs no source."""
+    return totals.states.keys() == {STOPPED}
+
+
 def _other_side(mirror: MirrorStatus) -> str:
     return "Target" if mirror.is_outgoing else "Source"
 
 
 def _numbers(totals: Totals) -> tuple[str, str, str]:
     """The lag in records and in time, and the lost records."""
+    if _is_promoted(totals):
+        return NOT_COPYING, NOT_COPYING, number(totals.lost_records)
     copied = max(1, totals.partitions - totals.stopped_partitions)
     lag = at_least(totals.lag or 0, is_complete=totals.known_lags >= copied)
     behind = at_least(
@@ -237,7 +254,8 @@ def _states(totals: Totals) -> Html | str:
 
 def _state(state: str, reason: str = "") -> Html:
     kind = "bad" if state in (FAILED, STALLED) else "good" if state == MirrorState.MIRRORING.name else ""
-    return element("span", state.lower().replace("_", " "), class_=f"state {kind}".strip(), title=reason or None)
+    word = "promoted" if state == STOPPED else state.lower().replace("_", " ")
+    return element("span", word, class_=f"state {kind}".strip(), title=reason or None)
 
 
 def mirror_page(mirror: MirrorStatus, *, skip: int = 0) -> Html:
@@ -249,7 +267,8 @@ def mirror_page(mirror: MirrorStatus, *, skip: int = 0) -> Html:
     lag, behind, lost = _numbers(totals)
     ends = ("#Next to send", "#End here") if mirror.is_outgoing else ("#End here", "#End there")
     columns = ("Topic", "#Partition", "State", "#Lag", "#Behind", *ends, "#Lost")
-    sentences = [each for each in (mirror.problem, mirror.warning) if each]
+    is_promoted = _is_promoted(totals)
+    sentences = [] if is_promoted else [each for each in (mirror.problem, mirror.warning) if each]
     if any(each.unaccepted_records for _, each in partitions):
         accept = ACCEPT_LOSS.format(mirror.name)
         sentences.append(f"Records were deleted before they were sent. `{accept}` ends the health warning.")
@@ -259,6 +278,7 @@ def mirror_page(mirror: MirrorStatus, *, skip: int = 0) -> Html:
     empty = "There are no more." if skip else "It copies no topics yet."
     content = live(
         problems(sentences),
+        _promotion_notes(mirror) if is_promoted else None,
         fact_list(other_side, ("Lag", lag), ("Behind", behind), ("Lost offsets", lost)),
         element("h2", "Partitions"),
         table(columns, [_partition_row(topic, each) for topic, each in partitions], empty),
@@ -266,7 +286,16 @@ def mirror_page(mirror: MirrorStatus, *, skip: int = 0) -> Html:
         _listed("What the copy lacks", ("Topic", "#Partition", "What happened"), events),
         _listed("Not copied", ("Kind", "Name", "Why"), skipped),
     )
-    return item_page(mirror.name, "Mirrors", content, None if mirror.is_outgoing else _change_form(mirror))
+    return item_page(
+        mirror.name, "Mirrors", content, None if mirror.is_outgoing or is_promoted else _change_form(mirror)
+    )
+
+
+def _promotion_notes(mirror: MirrorStatus) -> Html:
+    return join(
+        element("p", with_code(PROMOTED.format(mirror.name)), role="status"),
+        element("p", SOURCE_GONE, class_="quiet", title=mirror.problem) if mirror.problem else None,
+    )
 
 
 def _listed(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) -> Html | None:
@@ -307,12 +336,17 @@ def _partition_row(topic: TopicStatus, each: PartitionStatus) -> Sequence[object
         element("a", topic.name, href=address("topics", topic.name)),
         each.partition,
         state,
-        number(each.lag),
-        duration(None if each.behind_ms is None else each.behind_ms / 1000),
+        *_delay_cells(each),
         number(None if each.end_offset < 0 else each.end_offset),
         number(None if each.source_end_offset < 0 else each.source_end_offset),
         number(each.lost_records),
     )
+
+
+def _delay_cells(partition: PartitionStatus) -> tuple[str, str]:
+    if partition.state == STOPPED:
+        return NOT_COPYING, NOT_COPYING
+    return number(partition.lag), duration(None if partition.behind_ms is None else partition.behind_ms / 1000)
 
 
 def _change_form(mirror: MirrorStatus) -> Html:

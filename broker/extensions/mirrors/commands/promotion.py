@@ -132,6 +132,12 @@ async def _change_state(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
         return Outcome(topics=[topic.name for topic in stopped], messages=not_copied)
     if failure is not None:
         raise failure
+    if not topics and stopped:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            f"there is nothing to {command.action}, because copying has ended with the promotion of "
+            f"{name_topics([topic.name for topic in stopped])}",
+        )
     if not topics:
         names = name_topics([topic.name for topic in status.topics]) or "none"
         raise KafkaError(
@@ -192,7 +198,7 @@ async def _prepare_promotion(
 ) -> None:
     """Check that the copies are complete, and copy groups, settings and schemas once more before a promotion.
 
-    Reasons against the promotion go to `outcome.refusals`."""
+    Reasons against the promotion go to `outcome.refusals`. A dry run copies nothing, but also watches for producers."""
     link = mirrors.link(command.name)
     missing = await find_missing(link, topics)
     advice = f"Run `millstream mirrors alter {command.name}` with"
@@ -208,15 +214,13 @@ async def _prepare_promotion(
         advice = f"To compare everything: millstream mirrors verify {command.name}. To write here anyway: failover"
         raise KafkaError(ErrorCode.INVALID_REQUEST, f"{differences[0]} Nothing has changed. {advice}")
     slow_until_s = await _expect_slow_producers(mirrors, command.name, missing, outcome)
-    if command.dry_run:
-        return
     # Wait for slow producers before copying the offsets of groups, so that the copied offsets are recent.
     while not outcome.refusals and (left_s := slow_until_s - time.monotonic()) > QUIET_S:
         await asyncio.sleep(min(QUIET_S, left_s - QUIET_S))
         outcome.refusals = await still_growing(mirrors.link(command.name), topics, missing)
     if outcome.refusals:
         return
-    skipped = await _copy_the_rest(mirrors, command.name)
+    skipped = [] if command.dry_run else await _copy_the_rest(mirrors, command.name)
     outcome.messages += map(Skipped.sentence, skipped)
     outcome.refusals = [
         f"{each.sentence()} To go on without them: millstream mirrors {way.format(command.name)}"

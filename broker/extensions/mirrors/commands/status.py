@@ -175,6 +175,8 @@ def _delay(mirrored: MirroredPartition, now_s: float, *, is_stalled: bool) -> tu
     progress = mirrored.progress
     is_known = progress.source_end >= 0 and mirrored.is_wanted  # a paused copy does not ask for the source's end
     lag = max(0, progress.source_end - mirrored.durable_end_offset) if is_known else None
+    if progress.complete_s is None and progress.first_answered_s is not None:
+        return lag, round((now_s - progress.first_answered_s) * 1000)
     if progress.complete_s is None:
         return lag, round((now_s - progress.advanced_s) * 1000) if is_stalled else None
     behind_s = now_s - progress.complete_s

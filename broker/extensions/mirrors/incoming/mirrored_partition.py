@@ -59,6 +59,8 @@ class Progress:
     answered_s: float | None = None
     # The last time at which the copy had all records of the source.
     complete_s: float | None = None
+    # When the source first answered. Until the copy is complete, it has lacked records at least since then.
+    first_answered_s: float | None = None
     bytes_copied: int = 0
     # When the copy last got records, was up to date, or was not meant to fetch (paused, for example). Detects stalls.
     advanced_s: float = field(default_factory=lambda: time.monotonic())
@@ -190,6 +192,8 @@ class MirroredPartition:
         """Update the progress after the batches of this answer were appended."""
         self.problem, self.failures, self.has_compared = "", 0, True
         self.progress.source_end, self.progress.answered_s = fetched.high_watermark, fetched.answered_s
+        if self.progress.first_answered_s is None:
+            self.progress.first_answered_s = fetched.answered_s
         if fetched.pieces or self.end_offset >= fetched.high_watermark:
             self.progress.advanced_s = time.monotonic()
         if self._awaited is None:

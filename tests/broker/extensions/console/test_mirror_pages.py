@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,7 @@ from support.thread_node import ThreadNode
 import millstream
 from millstream.broker.client.mirrors import Event, MirrorStatus, PartitionStatus, Skipped, TopicStatus, Totals
 from millstream.broker.extensions.console.mirror_pages import MirrorPlan, mirror_page, mirrors_page, plan_page
+from millstream.broker.extensions.mirrors.commands import promotion
 from millstream.broker.tools.cli.app import run
 
 
@@ -102,6 +104,40 @@ def test_paused_mirror_has_an_unknown_lag_and_its_previews_say_so(nodes) -> None
     assert "the number of missing records from offset 2 on is unknown" in failover.text
     assert "Promote is not possible now orders-0: 3 records are not copied yet" in promotion.text
     assert "Copying ends" not in promotion.text
+
+
+def test_preview_of_a_promotion_notices_a_producer_and_the_page_confirms_the_promotion(nodes, monkeypatch) -> None:
+    monkeypatch.setattr(promotion, "QUIET_S", 3.0)  # a busy machine must not look like a stopped producer
+    here, console, there = nodes
+    there.create("orders", "ab")
+    with TopicMirror(there, here, "orders") as mirror:
+        mirror.follow()
+        with ThreadPoolExecutor(1) as pool:
+            preview = pool.submit(console.preview, "/mirrors/main/change?action=promote")
+            while not wait([preview], timeout=0.2).done:  # so rarely that the copy has no lag
+                there.write("orders", "c")
+        assert "Promote is not possible now" in preview.result().text
+
+        mirror.stop("failover", "orders")
+        there.stop()
+
+        page = waiting.wait_until(lambda: "is complete" in (text := text_of(console.page("/mirrors/main"))) and text)
+        assert ("Lag none" in page, "Resume" in page) == (True, False)
+        assert "nothing to resume" in console.refusal("/mirrors/main", {"action": "resume"})[1]
+
+
+def test_promoted_mirror_does_not_need_its_source() -> None:
+    mirror = MirrorStatus("main", "old:9092", problem="no answer", totals=Totals(1, 1, {"STOPPED": 1}))
+    assert "old:9092 promoted 1 none none" in text_of(mirrors_page([mirror]))
+
+
+def test_first_copy_is_behind_since_its_beginning(nodes) -> None:
+    here, _, there = nodes
+    there.create("orders", "abcdefgh")
+    with TopicMirror(there, here, "orders") as mirror:
+        mirror.begin(fetch_max_bytes="1", mirror_replication_throttled_rate="1")
+        partition = waiting.wait_until(lambda: next((it for it in mirror.partitions("orders") if it.lag), None))
+        assert (partition.behind_ms is not None, partition.state) == (True, "MIRRORING")
 
 
 def test_centre_lists_its_sites_and_a_site_shows_its_failed_partition(nodes) -> None:
