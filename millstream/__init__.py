@@ -2,6 +2,7 @@
 
 Importing this package is cheap: it does not import its subpackages. Those are internal: any release can change them.
 
+    millstream.open        a durable broker for this program (open_async in a coroutine)
     millstream.Cluster     a Kafka cluster for a test (AsyncCluster in a coroutine)
     millstream.protocol    Kafka's wire protocol: bytes to typed messages and back
     millstream.wal         a group-commit write-ahead log
@@ -16,9 +17,11 @@ import os
 # Type checkers treat this like typing.TYPE_CHECKING. Defining it here saves the import of typing.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from millstream.broker.tools.testing import AsyncCluster, Cluster, ClusterError
+    from millstream.broker.tools.testing import AsyncBroker, AsyncCluster, Broker, Cluster, ClusterError, open_async
+    from millstream.broker.tools.testing import open as open
 
-__all__ = ["AsyncCluster", "Cluster", "ClusterError"]
+# Without `open`: `from millstream import *` must not replace Python's function.
+__all__ = ["AsyncBroker", "AsyncCluster", "Broker", "Cluster", "ClusterError", "open_async"]
 # scripts/write_docs.py copies it into the chart and the Dockerfile.
 __version__ = "0.15.0-dev"
 
@@ -28,8 +31,8 @@ if os.path.isdir(__path__[0]) and not os.path.isdir(os.path.join(__path__[0], "p
 
 
 def __getattr__(name: str) -> object:
-    """Imports the classes for tests at first use."""
-    if name not in __all__:
+    """Imports the public classes and functions at first use."""
+    if name not in (*__all__, "open"):
         raise AttributeError(
             f"module {__name__!r} has no attribute {name!r}. In a test, make the fixture `millstream` a parameter, or "
             "use a millstream.Cluster()"

@@ -9,11 +9,15 @@
 | `millstream`         | session  | the shared node as a `Cluster`: produce and read records, wait for groups  |
 | `millstream_cluster` | function | three nodes of its own, for tests that end nodes                           |
 
+`millstream_async` and `millstream_cluster_async` are the same clusters with coroutines as methods, for async tests.
+
 The mark `millstream_reset` and the option --millstream-reset return the shared node to its set-up file before a test.
 With `keep_topics=True` or --millstream-keep-topics, the reset empties the topics instead of deleting them.
 With a fixed port, every test counts as a user of the shared node, because its clients need no fixture to find it.
 
 The fixtures that have a cluster also name it in the environment, for the programs and commands that tests start.
+For an application that reads its address at import, the setting `millstream_address_variables` names further
+variables. They get the address before conftest.py is imported, so the shared node's port is reserved that early.
 
 pytest imports this module in every run, so it imports the rest only when a fixture is used.
 """
@@ -34,9 +38,12 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
+    from argparse import Namespace
+
     import pluggy
 
     from millstream.broker.tools.testing import Cluster, ClusterClient
+    from millstream.broker.tools.testing.async_cluster import AsyncClusterClient
     from millstream.broker.tools.testing.fixture_topics import FixtureTopics
 
 BOOTSTRAP_VARIABLE = "MILLSTREAM_BOOTSTRAP"
@@ -69,6 +76,9 @@ _environment = pytest.StashKey[Mapping[str, str]]()
 # The names and values of the variables that came from the shell or from this plugin, and not from the suite.
 _removable = pytest.StashKey[set[tuple[str, str]]]()
 _failed = pytest.StashKey[bool]()
+# The port that was reserved for the shared node, and the variables that have got its address before the first import.
+_reserved_port = pytest.StashKey[int]()
+_early_variables = pytest.StashKey[Mapping[str, str]]()
 # The `client_settings` of the shared node.
 _client_settings = pytest.StashKey[Mapping[str, str]]()
 # Only exists if the shared node has started, and tests reset it.
@@ -88,6 +98,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     about = "Start the shared node on this port before the first test, for applications with a fixed address."
     parser.getgroup("millstream").addoption("--millstream-port", metavar="PORT", type=int, help=about)
     parser.addini("millstream_port", about)
+    about = "Environment variables that get the shared node's address before your application is imported."
+    parser.addini("millstream_address_variables", about, type="args")
     about = "Give the shared node TLS and a login. Clients get their settings from millstream.client_settings."
     parser.getgroup("millstream").addoption("--millstream-secure", action="store_true", help=about)
     parser.addini("millstream_secure", about, type="bool")
@@ -106,6 +118,12 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> Generator[None
     yield
 
 
+@pytest.hookimpl(specname="pytest_load_initial_conftests")
+def pytest_set_address_before_conftests(early_config: pytest.Config) -> None:
+    """Set the variables of millstream_address_variables, after plugins such as pytest-env have set theirs."""
+    _set_address_variables(early_config, early_config.known_args_namespace)
+
+
 @pytest.hookimpl(optionalhook=True)
 def pytest_configure_node(node: Any) -> None:
     """A worker of pytest-xdist inherits the suite's variables together with those of the shell."""
@@ -113,6 +131,10 @@ def pytest_configure_node(node: Any) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    if _early_variables in config.stash:
+        os.environ.update(config.stash[_early_variables])  # conftest.py may have loaded a `.env` file over them
+    else:
+        _set_address_variables(config, config.option)  # conftest.py may have loaded this plugin
     config.stash[_environment] = dict(os.environ)
     of_suite = getattr(config, "workerinput", {}).get("millstream_of_suite", ())
     inherited = config.stash.get(_removable, os.environ.items())
@@ -135,10 +157,13 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pluggy.Resul
     if testing is None or not report.failed:
         return
     item.stash[_failed] = True
-    used = {id(value): (name, value) for name, value in getattr(item, "funcargs", {}).items()}
-    for name, value in used.values():
-        if isinstance(value, testing.Cluster | testing.AsyncCluster):
-            report.sections.append((f"end of the logs of {name}", value.log_tail()))
+    names = {}
+    for name, value in getattr(item, "funcargs", {}).items():
+        cluster = value.cluster if isinstance(value, testing.AsyncCluster) else value
+        if isinstance(cluster, testing.Cluster):
+            names[cluster] = name
+    for cluster, name in names.items():
+        report.sections.append((f"end of the logs of {name}", cluster.log_tail()))
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -215,8 +240,8 @@ def millstream_setup(pytestconfig: pytest.Config) -> str | os.PathLike[str] | No
 @pytest.fixture(scope="session")
 def millstream_port(pytestconfig: pytest.Config) -> int | None:
     """The port of the shared node: from --millstream-port, or from millstream_port in pytest's settings."""
-    option = pytestconfig.getoption("--millstream-port")
-    return int((pytestconfig.getini("millstream_port") or 0) if option is None else option) or None
+    configured = _configured_port(pytestconfig.getoption("--millstream-port"), pytestconfig)
+    return configured or pytestconfig.stash.get(_reserved_port, None)
 
 
 @pytest.fixture(scope="session")
@@ -247,6 +272,7 @@ def millstream(
         with _running_cluster(request.config, bootstrap, millstream_settings, millstream_setup) as client:
             if millstream_secure and "security.protocol" not in client.client_settings:
                 raise ClusterError(_cannot_apply("millstream_secure", bootstrap))
+            _require_early_address(request.config, client)
             request.config.stash[_client_settings] = client.client_settings
             if millstream_backup is not None:
                 if isinstance(client, Cluster):
@@ -272,15 +298,24 @@ def millstream(
     try:
         cluster.start()
     except ClusterError as error:
-        if millstream_port and _worker_count(request.config) > 1:
+        if millstream_port and _reserved_port not in request.config.stash and _worker_count(request.config) > 1:
             error.add_note("Each worker starts a node, but only one can have the port: run pytest without -n.")
         raise
     request.config.stash[_client_settings] = cluster.client_settings
     with cluster, pytest.MonkeyPatch.context() as patch:
+        _require_early_address(request.config, cluster)
         set_environment(patch, cluster, request.config.stash[_removable])
         yield cluster
     if not request.session.testsfailed:
         shutil.rmtree(directory, ignore_errors=True)
+
+
+@pytest.fixture(scope="session")
+def millstream_async(millstream: ClusterClient) -> AsyncClusterClient[Any]:
+    """The fixture `millstream` for async tests: `await millstream_async.wait_for_records("orders")`."""
+    from millstream.broker.tools.testing.async_cluster import with_coroutines
+
+    return with_coroutines(millstream)
 
 
 @pytest.fixture(scope="session")
@@ -350,6 +385,51 @@ def millstream_cluster(
         yield cluster
     if not request.node.stash.get(_failed, False):
         shutil.rmtree(directory, ignore_errors=True)
+
+
+@pytest.fixture
+def millstream_cluster_async(millstream_cluster: Cluster) -> AsyncClusterClient[Any]:
+    """The fixture `millstream_cluster` for async tests: `await millstream_cluster_async.kill(2)`."""
+    from millstream.broker.tools.testing.async_cluster import with_coroutines
+
+    return with_coroutines(millstream_cluster)
+
+
+def _set_address_variables(config: pytest.Config, options: Namespace) -> None:
+    names = " ".join(config.getini("millstream_address_variables")).replace(",", " ").split()
+    if not names:
+        return
+    address = options.millstream_bootstrap
+    if not address:
+        port = _configured_port(options.millstream_port, config)
+        if port is None:
+            from millstream.broker.platform.ports import reserve_port
+
+            reservation = reserve_port(0)
+            config.add_cleanup(reservation.close)
+            port = config.stash[_reserved_port] = reservation.port
+        address = f"127.0.0.1:{port}"
+    config.stash[_early_variables] = dict.fromkeys(names, address)
+    patch = pytest.MonkeyPatch()
+    config.add_cleanup(patch.undo)
+    for name in names:
+        patch.setenv(name, address)
+
+
+def _configured_port(option: int | None, config: pytest.Config) -> int | None:
+    return int((config.getini("millstream_port") or 0) if option is None else option) or None
+
+
+def _require_early_address(config: pytest.Config, cluster: ClusterClient) -> None:
+    """Raises ClusterError if the application has got another address than that of the shared node."""
+    from millstream.broker.tools.testing import ClusterError
+
+    for name, address in config.stash.get(_early_variables, {}).items():
+        if address != cluster.bootstrap:
+            raise ClusterError(
+                f"{name} was set to {address} before the fixtures ran, but the shared node is at {cluster.bootstrap}: "
+                "with millstream_address_variables, choose a port only by the option or setting millstream_port"
+            )
 
 
 def _wants_reset(request: pytest.FixtureRequest, has_fixed_port: bool) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 import sys
@@ -86,6 +87,20 @@ def test_benchmark_prints_a_result_for_each_acks_value(broker: BrokerProcess) ->
 @pytest.mark.exhaustive
 def test_cluster_failover_keeps_every_acknowledged_record() -> None:
     assert "2000 of 2000 records were acknowledged, 2000 are stored" in run("cluster_failover.py")
+
+
+@pytest.mark.exhaustive
+def test_cells_of_the_notebook_and_of_its_guide_can_run_twice(tmp_path: Path) -> None:
+    notebook = json.loads((ROOT / "examples" / "notebook.ipynb").read_text(encoding="utf-8"))
+    cells = ["".join(cell["source"]) for cell in notebook["cells"] if cell["cell_type"] == "code"]
+    guide = (ROOT / "docs" / "guides" / "embedding.md").read_text(encoding="utf-8")
+    blocks = re.findall(r"```python\n(.*?)```", guide, re.DOTALL)
+    program = "\n".join([*cells[:2], *cells, blocks[0], *blocks])
+
+    lines = subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path, text=True).splitlines()
+
+    assert lines[:6] == ["Oslo 4", "Lima 19", "Pune 31"] * 2
+    assert lines[6:] == ["[b'one coffee']", "[b'one coffee', b'one coffee']", "b'one tea'"]
 
 
 @pytest.mark.exhaustive

@@ -19,7 +19,7 @@ ENTRY_POINTS = {
     "millstream.broker.tools.cli.image.cub",
     "millstream.broker.tools.cli.process_moves",
     "millstream.broker.tools.cli.serve_process",
-    "millstream.broker.tools.testing.host",
+    "millstream.broker.tools.testing.host_loader",
     "millstream.pytest_plugin",
 }
 

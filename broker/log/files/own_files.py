@@ -46,7 +46,7 @@ _IN_DATA_DIRECTORY = re.compile(
     re.VERBOSE,
 )
 # Directories of the node that are not partitions, and one that file systems make.
-_EXPECTED = frozenset({"journal", "metadata", "metadata.incomplete", "processes", "test-control", "lost+found"})
+_EXPECTED = frozenset({"journal", "metadata", "metadata.incomplete", "processes", "test-control", ".run", "lost+found"})
 
 
 @dataclass(slots=True)

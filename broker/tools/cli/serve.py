@@ -23,6 +23,8 @@ from millstream.broker.config.definition import LONG_MAX
 from millstream.broker.config.node_settings import BETWEEN_PROCESSES, PROCESSES_DIRECTORY, SETUP_FILE
 from millstream.broker.text.amounts import plain_duration
 from millstream.broker.text.hosts import host_and_port, is_loopback
+from millstream.broker.tools.cli.announced_settings import describe_node
+from millstream.broker.tools.cli.announcement import Announcement
 from millstream.broker.tools.cli.node_log import log_to_stderr
 from millstream.broker.tools.cli.output import say, show
 from millstream.broker.tools.processes import Started
@@ -111,14 +113,24 @@ def run_broker(options: ServeOptions) -> None:
     for warning in config.warnings:
         logger.warning("%s", warning)
 
+    announcement = Announcement(config.data_directory)
+
     def print_ready(started: Started) -> None:
+        if config.is_broker:
+            node = describe_node(config, started.bootstrap, console=started.console, registry=started.schema_registry)
+            with contextlib.suppress(OSError):  # a node also runs on a full disk
+                announcement.publish(node)
         _print_ready(config, started, as_json=options.as_json)
+
+    def print_stopping(number: signal.Signals) -> None:
+        announcement.withdraw()
+        _print_stopping(number)
 
     if config.processes != "1" or os.path.isdir(os.path.join(config.data_directory, PROCESSES_DIRECTORY)):
         # Imported late: most brokers have one process.
         from millstream.broker.tools.processes.service import run_service
 
-        status = run_service(config, log_level=log_level, on_ready=print_ready, on_stopping=_print_stopping)
+        status = run_service(config, log_level=log_level, on_ready=print_ready, on_stopping=print_stopping)
         if status is not None:
             sys.exit(status)
     # Garbage collection during the imports below would find nothing to free. run_node enables it again.
@@ -126,7 +138,7 @@ def run_broker(options: ServeOptions) -> None:
     # Imported late, so that a configuration error is reported without waiting for these imports.
     from millstream.broker.node.process import end_process, run_node
 
-    end_process(run_node(config, on_ready=lambda node: print_ready(started(config, node)), on_stopping=_print_stopping))
+    end_process(run_node(config, on_ready=lambda node: print_ready(started(config, node)), on_stopping=print_stopping))
 
 
 def started(config: BrokerConfig, node: Node) -> Started:

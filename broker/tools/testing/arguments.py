@@ -5,7 +5,11 @@ from __future__ import annotations
 import sys
 import warnings
 from collections.abc import Iterable, Mapping
+from os import PathLike
+from pathlib import Path
 from typing import Any, TypeAlias
+
+from millstream.broker.tools.testing.host_process import ClusterError
 
 Content: TypeAlias = bytes | str
 Headers: TypeAlias = Mapping[str, Content | None] | Iterable[tuple[str, Content | None]]
@@ -88,6 +92,16 @@ def as_bytes(content: object) -> bytes | None:
 def setting_texts(settings: Mapping[str, object] | None) -> dict[str, str]:
     """Settings of a broker or a topic, as text in Kafka's format. Raises TypeError."""
     return {name: _setting_text(name, value) for name, value in (settings or {}).items()}
+
+
+def with_setup_file(settings: dict[str, str], setup: str | PathLike[str] | None) -> dict[str, str]:
+    """`settings`, with the set-up file as setup.file. Raises ClusterError if they name another one."""
+    if setup is None:
+        return settings
+    path = Path(setup).absolute()
+    if Path(settings.get("setup.file") or path).absolute() != path:
+        raise ClusterError(f"a cluster has only one set-up file: remove {setup}, or the setting setup.file")
+    return {**settings, "setup.file": str(path)}
 
 
 def _setting_text(name: str, value: object) -> str:

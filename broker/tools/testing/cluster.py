@@ -19,7 +19,7 @@ from millstream.broker.tools.cli.settings_for_tests import (
     settings_for_tests,
     user_file_name,
 )
-from millstream.broker.tools.testing.arguments import setting_texts, warn
+from millstream.broker.tools.testing.arguments import setting_texts, warn, with_setup_file
 from millstream.broker.tools.testing.cluster_client import WAIT_TIMEOUT_S, ClusterClient
 from millstream.broker.tools.testing.faults import Conditions, Fault, add_fault, clear_faults
 from millstream.broker.tools.testing.host_process import ClusterError, HostProcess
@@ -78,12 +78,7 @@ class Cluster(ClusterClient):
         self._passwords: dict[str, str] = {}
         # The random passwords of the set-up file's users, by the name of their environment variable.
         self._variables: dict[str, str] = {}
-        self._settings = setting_texts(settings)
-        if setup is not None:
-            path = Path(setup).absolute()
-            if Path(self._settings.get("setup.file") or path).absolute() != path:
-                raise ClusterError(f"a cluster has only one set-up file: remove {setup}, or the setting setup.file")
-            self._settings["setup.file"] = str(path)
+        self._settings = with_setup_file(setting_texts(settings), setup)
         self._is_temporary = directory is None
         self._restore = None if restore is None else str(Path(restore).absolute())
         self.directory = Path(directory).absolute() if directory is not None else Path()
@@ -356,6 +351,9 @@ class Cluster(ClusterClient):
             is_secure=self._is_secure,
         )
         try:
+            # Import the client now, so that the time for it overlaps with the start of the host.
+            import millstream.broker.client.topics  # noqa: F401
+
             answer = host.answer()
         except BaseException:
             host.close()
@@ -372,7 +370,7 @@ class Cluster(ClusterClient):
 
     def _note_addresses(self, answer: Mapping[str, Any]) -> None:
         """Note how clients connect. `answer` is a description of control_requests.py."""
-        self.bootstrap, self.schema_registry = answer["bootstrap"], answer["schema_registry"]
+        self._bootstrap, self._schema_registry = answer["bootstrap"], answer["schema_registry"]
         self._needs_other_login = answer["needs_other_login"]
         if "login" in answer:
             self._login, self._passwords = answer["login"], answer["passwords"]
@@ -395,7 +393,4 @@ class Cluster(ClusterClient):
         if self._host is None:
             raise ClusterError(NOT_STARTED)
         self._host.send(command=command, nodes=nodes)
-        # Import the client now, so that the time for it overlaps with the start of the nodes.
-        import millstream.broker.client.topics  # noqa: F401
-
         self._running = set(self._host.answer()["serving"])

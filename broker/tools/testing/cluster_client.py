@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Mapping
@@ -35,20 +36,47 @@ PartitionCondition: TypeAlias = Callable[["MetadataResponsePartition"], bool]
 WAIT_TIMEOUT_S = 30.0
 # How often a waiting method asks the cluster: at first after a millisecond, then after twice as long each time.
 POLL_S_MIN, POLL_S_MAX = 0.001, 0.02
+NO_ADDRESS = "the cluster has no address, because it was not started: use it in a `with` block, or call start()"
+BLOCKED_LOOP = (
+    "this call has blocked the event loop, so no task on that loop could run: await the same method of the fixture "
+    "millstream_async, of AsyncCluster or of open_async. It "
+)
 
 
 class ClusterClient:
     """Topics, records and groups of the cluster at `bootstrap`. Methods may be called from any thread."""
 
+    # How long the first connection is tried.
+    _start_wait_s = 0.0
+
     def __init__(self, bootstrap: str, schema_registry: str = "", *, login: Mapping[str, str] | None = None) -> None:
         """`login` has librdkafka's settings for TLS and SASL."""
         self._login = dict(login or {})
-        self.bootstrap = bootstrap
-        # The URLs of the schema registry on each node, if `schema.registry.enable` is set. Otherwise empty.
-        self.schema_registry = schema_registry
+        self._bootstrap = bootstrap
+        self._schema_registry = schema_registry
         self._client: Client | None = None
         # One request at a time.
         self._lock = threading.RLock()
+
+    @property
+    def bootstrap(self) -> str:
+        """The addresses for `bootstrap.servers`. Raises ClusterError before the first start."""
+        self._require_addresses()
+        return self._bootstrap
+
+    @property
+    def schema_registry(self) -> str:
+        """The URLs of the schema registry on each node, if `schema.registry.enable` is set. Otherwise empty."""
+        self._require_addresses()
+        return self._schema_registry
+
+    @schema_registry.setter
+    def schema_registry(self, urls: str) -> None:
+        self._schema_registry = urls
+
+    def _require_addresses(self) -> None:
+        if not self._bootstrap:
+            raise ClusterError(NO_ADDRESS)
 
     @property
     def client_settings(self) -> dict[str, str]:
@@ -257,9 +285,9 @@ class ClusterClient:
 
         with self._lock:
             if self._client is None:
-                self._client = Client(
-                    Bootstrap(parse_addresses(self._serving_addresses()), WAIT_TIMEOUT_S, self._security())
-                )
+                addresses = parse_addresses(self._serving_addresses())
+                bootstrap = Bootstrap(addresses, WAIT_TIMEOUT_S, self._security(), start_wait_s=self._start_wait_s)
+                self._client = Client(bootstrap)
             return action(self._client)
 
     def _security(self) -> ClientSecurity | None:
@@ -330,9 +358,18 @@ class ClusterClient:
         while not holds():
             if monotonic_s() > deadline:
                 now = f" ({text})" if (text := seen()) else ""
-                raise ClusterError(f"waited {timeout_s:g} s until {what}{now}{self._explanation()}")
+                cause = BLOCKED_LOOP if _blocks_event_loop() else ""
+                raise ClusterError(f"{cause}waited {timeout_s:g} s until {what}{now}{self._explanation()}")
             time.sleep(pause_s)
             pause_s = min(2 * pause_s, POLL_S_MAX)
+
+
+def _blocks_event_loop() -> bool:
+    """Whether a coroutine of asyncio has called this function. It does not import asyncio, which is slow."""
+    try:
+        return "asyncio" in sys.modules and sys.modules["asyncio"].get_running_loop() is not None
+    except RuntimeError:
+        return False
 
 
 def _why_not_reading(client: Client, name: str, members: int, reports: Reports) -> str:

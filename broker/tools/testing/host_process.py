@@ -1,4 +1,4 @@
-"""The test's side of the process that runs its nodes (host.py)."""
+"""The program's side of the process that runs its nodes (host.py)."""
 
 from __future__ import annotations
 
@@ -7,31 +7,36 @@ import json
 import os
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 from typing import IO, Any
 
 from millstream.broker.tools.python_command import python_command
+from millstream.broker.tools.testing.loaded_host import ForkedHost, fork_host
+
+SHOWN_LOG_BYTES_MAX = 2000
 
 
 class ClusterError(Exception):
-    """A cluster for tests could not do what was asked. The message says why, and has the end of the node's log."""
+    """A cluster or a broker could not do what was asked. The message says why, often with the end of a log."""
 
 
 class HostProcess:
-    """Starts the host, the process that runs a test's nodes, and sends commands to it.
+    """Starts the host, the process that runs a program's nodes, and sends commands to it.
 
     The host and all nodes exit when this process exits for whatever reason."""
 
-    def __init__(self, directory: Path, **cluster: object) -> None:
-        """`cluster` has the other fields of the host's first line. `answer` returns its result."""
-        if sys.platform == "win32":
-            raise ClusterError("Millstream does not run on Windows itself: use WSL or Docker")
+    def __init__(self, directory: Path, *, is_durable: bool = False, **fields: object) -> None:
+        """`fields` are the other fields of the host's first line. `answer` returns its result."""
+        refuse_windows()
         self._owner = os.getpid()
         self._request_id = ""
-        self._log_path = directory / "host.log"
-        with self._log_path.open("ab") as log:
-            self._process = start_host(log)
-        self.send(directory=str(directory), owner=self._owner, **cluster)
+        self._log = tempfile.TemporaryFile("a+b")  # noqa: SIM115 - `close` closes it
+        # A program usually opens one broker, so a loaded host would only take memory.
+        self._process = start_new_host(self._log) if is_durable else start_host(self._log)
+        _UNCLOSED.add(self)
+        fields |= {"directory": str(directory), "is_durable": is_durable}
+        self.send(owner=self._owner, environment=dict(os.environ), **fields)
 
     def send(self, **command: object) -> None:
         """Send a command without waiting. `answer` returns its result."""
@@ -56,31 +61,51 @@ class HostProcess:
             raise ClusterError(answer["error"])
         return answer
 
+    def has_ended(self) -> bool:
+        """Only for the host of a durable node."""
+        assert isinstance(self._process, subprocess.Popen)
+        return self._process.poll() is not None
+
     @property
     def is_inherited(self) -> bool:
         """Whether this process was forked from the one that has started the host."""
         return os.getpid() != self._owner
 
     def close(self) -> None:
-        """Kill all nodes and wait until their data is deleted."""
+        """End all nodes, and wait until the host has exited and their temporary data is deleted."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
+        _UNCLOSED.discard(self)
         with contextlib.suppress(BrokenPipeError), self._process.stdin as commands:
             commands.write(b"\n")
-        with self._process.stdout:
+        with self._log, self._process.stdout:
             self._process.wait()
 
     def _ended(self) -> ClusterError:
-        log = self._log_path.read_text(errors="replace")[-2000:] if self._log_path.exists() else ""
+        self._log.seek(0)
+        log = self._log.read()[-SHOWN_LOG_BYTES_MAX:].decode(errors="replace")
         return ClusterError(f"the process that runs the nodes has ended. The end of its log:\n{log or '(it is empty)'}")
 
 
-def start_host(log: IO[bytes]) -> subprocess.Popen[bytes]:
+# A program may keep only the address of its nodes. Garbage collection must not close their host's pipes then.
+_UNCLOSED: set[HostProcess] = set()
+
+
+def refuse_windows() -> None:
+    if sys.platform == "win32":
+        raise ClusterError("Millstream does not run on Windows itself: use WSL or Docker")
+
+
+def start_host(log: IO[bytes]) -> ForkedHost | subprocess.Popen[bytes]:
+    return fork_host(log) or start_new_host(log)
+
+
+def start_new_host(log: IO[bytes]) -> subprocess.Popen[bytes]:
     return subprocess.Popen(
         python_command("millstream.broker.tools.testing.host"),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=log,
-        # Ctrl-C reaches only the test, which then ends the host.
+        # Ctrl-C reaches only the program, which then ends the host.
         start_new_session=True,
     )

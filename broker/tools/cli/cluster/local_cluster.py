@@ -7,8 +7,7 @@
 
 The nodes are forked from this process, so the program is loaded only once. On macOS, each loads it again, because the
 system's libraries may crash in a forked process. So does a node that restarts after Millstream's files have changed,
-because it would mix old and new modules. Each node shuts down when its parent exits, for whatever reason: it then reads
-the end of file from a pipe that the parent held open.
+because it would mix old and new modules. Each node shuts down when this process exits (node_process.py).
 
 This process keeps every port of the cluster reserved (local_ports.py).
 """
@@ -16,12 +15,10 @@ This process keeps every port of the cluster reserved (local_ports.py).
 from __future__ import annotations
 
 import json
-import logging
 import os
 import select
 import signal
 import sys
-import threading
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -32,33 +29,23 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.config.listeners import Listener
 from millstream.broker.config.node_settings import SETUP_FILE
-from millstream.broker.platform.data_directory import UnusableDirectory, write_private
+from millstream.broker.platform.data_directory import write_private
 from millstream.broker.platform.program_files import has_program_changed
 from millstream.broker.text.hosts import PORT_MAX
-from millstream.broker.text.properties import escape_value, read_properties_file
+from millstream.broker.text.properties import escape_value
 from millstream.broker.tools.cli.cluster.local_listeners import address_of, bootstrap_listener, with_reserved_port
 from millstream.broker.tools.cli.cluster.local_ports import HttpPorts, ReservedPorts, chosen_http_ports
+from millstream.broker.tools.cli.cluster.node_process import STOP_TIMEOUT_S, NodeProcess
 from millstream.broker.tools.cli.cluster.setup_needs import SetupNeeds, setup_needs
-from millstream.broker.tools.cli.node_log import log_to_stderr
-from millstream.broker.tools.cli.output import counted, os_error_text
-from millstream.broker.tools.processes.child import signal_when_parent_ends
-from millstream.broker.tools.python_command import python_command
-from millstream.diagnostics_signal import diagnostics_blocked
-from millstream.wal import StorageError
+from millstream.broker.tools.cli.output import counted
 
 if TYPE_CHECKING:
     from millstream.broker.tools.cli.cluster.local_security import LocalSecurity
 
 READY_TIMEOUT_S = 60.0
-STOP_TIMEOUT_S = 30.0
 PLAN_FILE = "cluster.json"
-# A node reports once to its parent process: READY, or REFUSED followed by the reason why it cannot start.
-READY, REFUSED = b"R", b"E"
-REPORT_BYTES_MAX = 4096
 # The directory with the certificates and passwords of a cluster that was started with `--secure`.
 SECURITY_DIRECTORY = "security"
-# Upper limit of the file descriptors that a forked node closes.
-OPEN_FILES_MAX = 4096
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +87,7 @@ class LocalCluster:
         self.directory = directory
         self._interrupts = [] if interrupt is None else [interrupt]
         self._settings = _with_absolute_paths(settings)
-        self._running: dict[int, _Process] = {}
+        self._running: dict[int, NodeProcess] = {}
         self._paused: set[int] = set()
         # The value of `_settings` at the last start of each node.
         self._started_with: dict[int, Mapping[str, str]] = {}
@@ -200,22 +187,17 @@ class LocalCluster:
             wait_s = max(0.0, deadline - time.monotonic())
             readable, _, _ = select.select([*starting, *self._interrupts], [], [], wait_s)
             if not readable:
-                raise self._not_started(min(starting.values()), f"it was not ready after {READY_TIMEOUT_S:g} s")
+                node_id = min(starting.values())
+                reason = self._running[node_id].with_last_log_line(f"it was not ready after {READY_TIMEOUT_S:g} s")
+                raise ClientError(f"node {node_id} did not start: {reason}")
             if starting.keys().isdisjoint(readable):
                 raise Interrupted("interrupted while nodes were starting")
             for reports in starting.keys() & readable:
-                node_id, report = starting.pop(reports), os.read(reports, REPORT_BYTES_MAX)
-                if report.startswith(REFUSED):
-                    raise ClientError(f"node {node_id} did not start: {report[1:].decode(errors='replace')}")
-                if not report:
-                    raise self._not_started(node_id, "its process has ended")
-                self._running[node_id].is_ready = True
-
-    def _not_started(self, node_id: int, reason: str) -> ClientError:
-        path = self.log_path(node_id)
-        lines = path.read_text(errors="replace").splitlines() if path.exists() else []
-        last = f". Its log {path} ends with: {lines[-1]}" if lines else ""
-        return ClientError(f"node {node_id} did not start: {reason}{last}")
+                node_id = starting.pop(reports)
+                try:
+                    self._running[node_id].read_report()
+                except ClientError as error:
+                    raise ClientError(f"node {node_id} did not start: {error}") from None
 
     def launch(self, node_ids: Sequence[int]) -> None:
         """Start nodes without waiting. They become ready when a majority of all nodes runs."""
@@ -225,7 +207,7 @@ class LocalCluster:
                 raise ClientError(f"node {node_id} is already running")
             self._paused.discard(node_id)
             self._started_with[node_id] = self._settings
-            self._running[node_id] = _Process(
+            self._running[node_id] = NodeProcess(
                 self._path(node_id) / "node.properties", self.log_path(node_id), loads_program=loads_program
             )
 
@@ -400,137 +382,3 @@ def _plan(
         reserved.reserve(port, "choose another port" if is_for_tests else "give another --port") for port in wanted
     ]
     return [NodePlan(number + 1, ports[number], ports[node_count + number]) for number in range(node_count)]
-
-
-class _Process:
-    """A forked process that runs one node."""
-
-    def __init__(self, properties: Path, log_path: Path, *, loads_program: bool) -> None:
-        config = BrokerConfig.from_properties(read_properties_file(str(properties)))
-        ready_reader, ready_writer = os.pipe()
-        # The parent holds the write end open for as long as it lives.
-        parent_reader, self._parent_writer = os.pipe()
-        with diagnostics_blocked():
-            self.pid = os.fork()
-            if self.pid == 0:
-                os.close(ready_reader)
-                os.close(self._parent_writer)
-                _run(properties, config, log_path, ready_writer, parent_reader, loads_program=loads_program)
-        os.close(ready_writer)
-        os.close(parent_reader)
-        # The pipe on which the node reports READY or REFUSED. It reaches its end if the process exits first.
-        self.reports = ready_reader
-        # Whether the parent has read READY.
-        self.is_ready = False
-        self._status: int | None = None
-
-    def poll(self) -> int | None:
-        """The exit status, or None while the process runs."""
-        if self._status is None:
-            pid, status = os.waitpid(self.pid, os.WNOHANG)
-            if pid:
-                self._set_exited(status)
-        return self._status
-
-    def send(self, number: signal.Signals) -> None:
-        if self.poll() is None:
-            os.kill(self.pid, number)
-
-    def wait_until_exited(self, deadline: float) -> None:
-        """Kills the process if it has not exited by `deadline`."""
-        while self.poll() is None:
-            if time.monotonic() > deadline:
-                os.kill(self.pid, signal.SIGKILL)
-                self._set_exited(os.waitpid(self.pid, 0)[1])
-                return
-            time.sleep(0.01)
-
-    def _set_exited(self, status: int) -> None:
-        self._status = os.waitstatus_to_exitcode(status)
-        os.close(self.reports)
-        os.close(self._parent_writer)
-
-
-def _run(
-    properties: Path,
-    config: BrokerConfig,
-    log_path: Path,
-    ready_writer: int,
-    parent_reader: int,
-    *,
-    loads_program: bool,
-) -> None:
-    """Run the node in the child process. Never returns."""
-    try:
-        # A session of its own: Ctrl-C on the terminal reaches only the parent, which then stops the nodes.
-        os.setsid()
-        log = os.open(log_path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
-        null = os.open(os.devnull, os.O_RDONLY)
-        for source, target in ((null, 0), (log, 1), (log, 2)):
-            os.dup2(source, target)
-        signal.set_wakeup_fd(-1)  # inherited from the parent, like the file descriptors
-        _close_all_except(ready_writer, parent_reader)
-        signal_when_parent_ends(signal.SIGCONT)  # a paused node could not shut down
-        if loads_program:
-            _load_program_again(properties, ready_writer, parent_reader)
-        _serve(config, ready_writer, parent_reader)
-    finally:
-        os._exit(1)
-
-
-def _load_program_again(properties: Path, *descriptors: int) -> None:
-    """Replace the program of this process by a new one, which runs `run_loaded_node`. Never returns."""
-    for each in descriptors:
-        os.set_inheritable(each, True)
-    os.execv(
-        sys.executable, [*python_command(__name__, run_loaded_node.__name__), str(properties), *map(str, descriptors)]
-    )
-
-
-def run_loaded_node() -> None:
-    """Run the node that the arguments of this process describe. Never returns."""
-    properties, *descriptors = sys.argv[1:]
-    _serve(BrokerConfig.from_properties(read_properties_file(properties)), *map(int, descriptors))
-
-
-def _serve(config: BrokerConfig, ready_writer: int, parent_reader: int) -> None:
-    status = 1
-    logger = logging.getLogger("millstream")
-    try:
-        log_to_stderr("INFO")
-        threading.Thread(target=_stop_when_parent_exits, args=(parent_reader,), daemon=True).start()
-        from millstream.broker.node.process import run_node
-
-        try:
-            node_count = max(1, len(config.controller_quorum_voters))
-            status = run_node(config, on_ready=lambda node: _report_ready(ready_writer), process_count=node_count)
-        except (UnusableDirectory, ClientError, ConfigError, StorageError, OSError) as error:
-            reason = os_error_text(error) if isinstance(error, OSError) else str(error)
-            logger.error("%s", reason)
-            os.write(ready_writer, (REFUSED + reason.encode(errors="replace"))[:REPORT_BYTES_MAX])
-    except BaseException:
-        logger.exception("The node failed.")
-    finally:
-        os._exit(status)
-
-
-def _close_all_except(*kept: int) -> None:
-    """Close the file descriptors inherited from the parent.
-
-    They include the write ends of other nodes' pipes; if these stayed open, those nodes would not notice that the
-    parent has exited.
-    """
-    begin = 3
-    for fd in sorted(kept):
-        os.closerange(begin, fd)
-        begin = fd + 1
-    os.closerange(begin, OPEN_FILES_MAX)
-
-
-def _report_ready(ready_writer: int) -> None:
-    os.write(ready_writer, READY)
-
-
-def _stop_when_parent_exits(parent_reader: int) -> None:
-    os.read(parent_reader, 1)  # returns at the end of file, when the parent has exited
-    os.kill(os.getpid(), signal.SIGTERM)
