@@ -215,6 +215,13 @@ class CoordinatorRuntime(Generic[S, R]):
         runtime = self._runtimes.get(index)
         return runtime.shard if runtime is not None and runtime.is_committed else None
 
+    def loaded_shard(self, index: int) -> S | None:
+        """Like `committed_shard`, but the state can have uncommitted changes."""
+        try:
+            return self._active(index).shard
+        except KafkaError:
+            return None
+
     def _active(self, index: int) -> PartitionRuntime[S, R]:
         runtime = self._runtimes.get(index)
         if runtime is not None and runtime.state is State.ACTIVE:

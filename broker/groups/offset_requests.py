@@ -43,6 +43,11 @@ class GroupOffsets:
         self.begin_commit = partial(Commit, runtime)
         self.begin_transactional_commit = partial(TransactionalCommit, runtime)
 
+    def stored(self, group_id: str) -> Mapping[str, Partitions]:
+        """The newest offsets by topic, also uncommitted ones. Empty unless this node coordinates the group."""
+        shard = self._runtime.loaded_shard(self._runtime.partition_of(group_id))
+        return {} if shard is None else shard.offsets.of_group(group_id)
+
     def begin_fetch(
         self, request: OffsetFetchRequestGroup, *, require_stable: bool = False
     ) -> Steps[OffsetFetchResponseGroup]:

@@ -12,6 +12,7 @@ Read `connection.py` first, then `dispatch.py`.
 | `dispatch.py`, `fast_routes.py`, `handler_calls.py` | choose a handler, and call it |
 | `sending.py`, `client_quotas.py` | send responses, and throttle their clients |
 | `activity.py`, `client_table.py` | what each client does, and its last error |
+| `change_log.py` | who has changed what |
 | `peer.py`, `peer_dialer.py`, `peer_watch.py` | a connection to another node, its addresses and its deadlines |
 | `connection_pool.py` | spreads independent requests to a node over several connections |
 | `http_server.py`, `http_connection.py`, `http_client.py` | HTTP for the admin port, the registry and tests |

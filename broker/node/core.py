@@ -12,6 +12,7 @@ from millstream.broker.event_loop.slices import Slices
 from millstream.broker.event_loop.ticker import Ticker
 from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.metadata_log import new_uuid
+from millstream.broker.network.change_log import ChangeLog
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.platform import Platform
 
@@ -29,6 +30,7 @@ class NodeCore:
     end_of_iteration: EndOfIteration
     ticker: Ticker
     status: NodeStatus
+    change_log: ChangeLog
 
     def new_uuid(self) -> bytes:
         return new_uuid(self.platform.rng)

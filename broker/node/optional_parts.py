@@ -394,6 +394,7 @@ def build_schema_registry(core: NodeCore, metadata: MetadataServices) -> SchemaR
         publisher=core.publisher,
         controller=metadata.controller,
         connect=metadata.connection_to,
+        change_log=core.change_log,
         clock=core.clock,
         loop=core.loop,
         slices=core.slices,

@@ -147,14 +147,14 @@ class ForwardResponse(Response, api=PrivateApiKey.FORWARD, versions=(0, 0)):
     response_data: NullableBytes = None
 
 
-class SchemaRegistryRequest(Request, api=PrivateApiKey.SCHEMA_REGISTRY, versions=(0, 0)):
+class SchemaRegistryRequest(Request, api=PrivateApiKey.SCHEMA_REGISTRY, versions=(0, 1)):
     method: String = ""
     path: String = ""
     query: String = ""
     body: Bytes = b""
 
 
-class SchemaRegistryResponse(Response, api=PrivateApiKey.SCHEMA_REGISTRY, versions=(0, 0)):
+class SchemaRegistryResponse(Response, api=PrivateApiKey.SCHEMA_REGISTRY, versions=(0, 1)):
     # NOT_COORDINATOR if the node did not answer the HTTP request, for example because it does not lead `_schemas`.
     error_code: Int16 = 0
     error_message: NullableString = None
@@ -162,6 +162,8 @@ class SchemaRegistryResponse(Response, api=PrivateApiKey.SCHEMA_REGISTRY, versio
     may_be_written: Boolean = False
     status: Int16 = 0
     content: Bytes = b""
+    # Whether the request has succeeded without a change, as the registration of a known schema does.
+    is_unchanged: Boolean = field(since=1)
 
 
 class RemoteLogRequest(Request, api=PrivateApiKey.REMOTE_LOG, versions=(0, 0)):

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 from confluent_kafka import Producer
+from support.change_log import changes_in
 from support.processes.console_cluster import PASSWORD, TIMEOUT_S, SecuredCluster
 from support.processes.raw_client import RawClient
 from support.waiting import wait_until
@@ -76,6 +77,14 @@ def test_visitor_sees_and_changes_only_the_permitted_parts_of_a_group(cluster: S
 
     bob.change(f"/groups/{group}/delete", confirm=group)
     assert cluster.console("admin").refusal(f"/groups/{group}")[0] == 404
+
+    def deletions():
+        changes = [change for broker in cluster.nodes.values() for change in changes_in(broker.log_text())]
+        return [
+            change["user"] for change in changes if (change["action"], change.get("group")) == ("delete-group", group)
+        ]
+
+    assert wait_until(deletions, "the deletion is logged") == ["User:bob"]
 
 
 def test_unchanged_offsets_are_reported_only_for_topics_that_the_user_may_describe(cluster: SecuredCluster) -> None:

@@ -11,6 +11,7 @@ from millstream.broker.extensions.admin.meter import NodeMeter
 from millstream.broker.extensions.admin.replica_changes import ReplicaChanges
 from millstream.broker.handler_support import Services
 from millstream.broker.network import Listener
+from millstream.broker.network.request import Session
 from millstream.broker.platform.memory import UNLIMITED, MemoryShares
 
 if TYPE_CHECKING:
@@ -20,9 +21,12 @@ if TYPE_CHECKING:
 class CallRegistry(Protocol):
     """Sends a GET request to the schema registry, and returns its JSON. None if there is an error.
 
-    With `body`, the request uses `method`, by default POST, and an error raises HttpError instead."""
+    With `body`, the request uses `method`, by default POST, and an error raises HttpError instead. The log of
+    changes names `sender`."""
 
-    def __call__(self, path: str, query: str, body: bytes = b"", method: str = "") -> Awaitable[Any]: ...
+    def __call__(
+        self, path: str, query: str, body: bytes = b"", method: str = "", *, sender: Session | None = None
+    ) -> Awaitable[Any]: ...
 
 
 @dataclass(frozen=True, slots=True)

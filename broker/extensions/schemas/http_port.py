@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 from millstream import __version__
 from millstream.broker.config import clients_need_login
 from millstream.broker.extensions.http_logins import HttpLogins
+from millstream.broker.extensions.schemas.logged_changes import log_change
 from millstream.broker.extensions.schemas.registry import (
     FORWARD_VERSION,
     RegistryResponse,
@@ -135,10 +136,13 @@ class RegistryPort:
             if permission is WRITE_TOPIC and request.is_forced:  # it overrules the compatibility level
                 require(self._services, context, ALTER_TOPIC, SCHEMAS)
         except KafkaError as error:
-            return error_response(RegistryError(40301, advice + error.message))
+            denial = error_response(RegistryError(40301, advice + error.message))
+            if request.is_change:
+                log_change(self._services.change_log, context.session, request, denial.status, denial.content)
+            return denial
         if request.method == "GET" and (own := server_metadata(request.path, self._services.cluster_id)) is not None:
             return RegistryResponse(200, json.dumps(own).encode())
-        answered = await self._registry.answer(request)
+        answered = await self._registry.answer(request, context.session)
         if answered.status == HTTPStatus.NOT_FOUND and self._may_be_copied(request):
             await self._copy_new_schemas()
             answered = await self._registry.answer(request)
@@ -198,7 +202,7 @@ def with_registry(apis: Mapping[int, Api], registry: SchemaRegistry) -> dict[int
 
     api = Api(
         key=PrivateApiKey.SCHEMA_REGISTRY,
-        min_version=FORWARD_VERSION,
+        min_version=0,
         max_version=FORWARD_VERSION,
         handle=handle,
     )

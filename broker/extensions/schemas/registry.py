@@ -30,13 +30,16 @@ from millstream.broker.coordination import CoordinatorPartition, CoordinatorRunt
 from millstream.broker.event_loop.background import in_worker, short_pauses
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.extensions.schemas import routes
+from millstream.broker.extensions.schemas.logged_changes import log_change
 from millstream.broker.extensions.schemas.records import RegistryRecord
 from millstream.broker.extensions.schemas.routes import PlainText, RegistryRequest
 from millstream.broker.extensions.schemas.state import RegistryState
 from millstream.broker.extensions.schemas.stored_schemas import parsed_schemas
 from millstream.broker.metadata import NO_LEADER, SCHEMAS, MetadataPublisher
 from millstream.broker.network import PeerConnection, PeerUnreachable
+from millstream.broker.network.change_log import ChangeLog
 from millstream.broker.network.http import HttpError
+from millstream.broker.network.request import Session
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
 from millstream.broker.platform.memory import UNLIMITED, MemoryShares
@@ -48,7 +51,7 @@ from millstream.protocol.messages.internal import SchemaRegistryRequest, SchemaR
 
 T = TypeVar("T")
 
-FORWARD_VERSION = 0
+FORWARD_VERSION = 1
 COMMIT_TIMEOUT_MS = 5_000
 # How long a request may wait for a leader.
 ANSWER_TIMEOUT_S = 20.0
@@ -69,6 +72,8 @@ RETRY_S = 0.02
 class RegistryResponse:
     status: int
     content: bytes
+    # Whether a request that may change the registry has found it as it should be. False also if that is not known.
+    is_unchanged: bool = False
 
 
 class _Unanswered(Exception):
@@ -93,6 +98,7 @@ class SchemaRegistry:
         publisher: MetadataPublisher,
         controller: Controller,
         connect: Callable[[int, str], PeerConnection],
+        change_log: ChangeLog,
         clock: Clock,
         loop: asyncio.AbstractEventLoop,
         slices: Slices,
@@ -104,6 +110,7 @@ class SchemaRegistry:
         self._publisher = publisher
         self._controller = controller
         self._connect = connect
+        self._change_log = change_log
         self._peers: dict[tuple[int, bool], PeerConnection] = {}
         self._writing = asyncio.Lock()
         self._large = asyncio.Lock()
@@ -142,8 +149,21 @@ class SchemaRegistry:
 
     # --- requests --------------------------------------------------------------------------------------------------
 
-    async def answer(self, request: RegistryRequest) -> RegistryResponse:
-        """Answer a client of this node."""
+    async def answer(self, request: RegistryRequest, sender: Session | None = None) -> RegistryResponse:
+        """Answer a client of this node. A request that may change the registry needs its `sender`, for the log."""
+        if not request.is_change:
+            return await self._answer(request)
+        assert sender is not None
+        try:
+            response = await self._answer(request)
+        except asyncio.CancelledError:
+            log_change(self._change_log, sender, request, HTTPStatus.SERVICE_UNAVAILABLE, b"")
+            raise
+        if not response.is_unchanged:  # most producers register their schema at each start
+            log_change(self._change_log, sender, request, response.status, response.content)
+        return response
+
+    async def _answer(self, request: RegistryRequest) -> RegistryResponse:
         reason = f"the leader did not answer within {ANSWER_TIMEOUT_S:.0f} s"
         try:
             async with asyncio.timeout(ANSWER_TIMEOUT_S):
@@ -159,12 +179,14 @@ class SchemaRegistry:
             pass
         return error_response(RegistryError(50003, f"The schema registry is not available: {reason}"))
 
-    async def look_up(self, path: str, query: str, body: bytes = b"", method: str = "") -> Any:
+    async def look_up(
+        self, path: str, query: str, body: bytes = b"", method: str = "", *, sender: Session | None = None
+    ) -> Any:
         """Send a request to the registry from inside this node, and return the parsed JSON of the response.
 
         By default it is a GET request, and an error returns None. With `body` or `method`, an error raises HttpError.
         `body` without `method` makes a POST request."""
-        response = await self.answer(RegistryRequest(method or ("POST" if body else "GET"), path, query, body))
+        response = await self.answer(RegistryRequest(method or ("POST" if body else "GET"), path, query, body), sender)
         if (body or method) and response.status != HTTPStatus.OK:
             error = json.loads(response.content)
             raise HttpError(HTTPStatus(response.status), error["message"])
@@ -203,7 +225,7 @@ class SchemaRegistry:
             raise _Unanswered(f"node {leader}: {error}", may_be_written=True) from None
         if response.error_code:
             raise _Unanswered(f"node {leader}: {response.error_message}", may_be_written=response.may_be_written)
-        return RegistryResponse(response.status, response.content)
+        return RegistryResponse(response.status, response.content, response.is_unchanged)
 
     async def answer_forwarded(self, request: SchemaRegistryRequest) -> SchemaRegistryResponse:
         """Answer a request from a node that considers this one the leader."""
@@ -215,7 +237,9 @@ class SchemaRegistry:
             return SchemaRegistryResponse(
                 error_code=ErrorCode.NOT_COORDINATOR, error_message=str(error), may_be_written=error.may_be_written
             )
-        return SchemaRegistryResponse(status=response.status, content=response.content)
+        return SchemaRegistryResponse(
+            status=response.status, content=response.content, is_unchanged=response.is_unchanged
+        )
 
     async def answer_as_leader(self, request: RegistryRequest) -> RegistryResponse:
         """Answer a request as the leader of `_schemas`.
@@ -327,7 +351,8 @@ def _respond(
         return RegistryResponse(200, outcome.response.encode()), outcome.records
     if outcome.response is None:
         return RegistryResponse(204, b""), outcome.records
-    return RegistryResponse(200, json.dumps(outcome.response, ensure_ascii=False).encode()), outcome.records
+    content = json.dumps(outcome.response, ensure_ascii=False).encode()
+    return RegistryResponse(200, content, is_unchanged=not outcome.records), outcome.records
 
 
 def error_response(error: RegistryError) -> RegistryResponse:

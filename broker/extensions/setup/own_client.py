@@ -21,6 +21,7 @@ from millstream.broker.client.connection import Address, Connection
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryClient, read_answer
 from millstream.broker.handler_support import Services
+from millstream.broker.network.request import Session
 
 if TYPE_CHECKING:
     from millstream.broker.extensions.schemas.registry import SchemaRegistry
@@ -42,6 +43,8 @@ class OwnConnections:
         self.name = services.config.inter_broker_listener_name or ""
         self.frame_bytes_max = services.config.socket_request_max_bytes
         self._services, self._dispatcher = services, dispatcher
+        # The log of changes shows this client id.
+        self.client_id = thread_name
         # A shutdown would wait for the threads of the event loop's default executor.
         self._thread = ThreadPoolExecutor(1, thread_name_prefix=thread_name)
         self._loop = asyncio.get_running_loop()
@@ -115,7 +118,8 @@ class OwnClient(Client):
     def _new_connection(self, address: Address) -> Connection:
         self._own_connections.require_open()
         if address == self._own_address:
-            return Connection(*address, timeout_s=TIMEOUT_S, connected=self._own_connections.open())
+            own = self._own_connections
+            return Connection(*address, timeout_s=TIMEOUT_S, client_id=own.client_id, connected=own.open())
         if self.bootstrap.security is not None and self.bootstrap.security.problem:
             raise ClientError(self.bootstrap.security.problem)
         return super()._new_connection(address)
@@ -135,5 +139,6 @@ class OwnRegistry(RegistryClient):
 
         path, _, query = path.partition("?")
         request = RegistryRequest(method, path, query, b"" if body is None else json.dumps(body).encode())
-        response = self._own_connections.run(lambda: self._registry.answer(request))
+        sender = Session("", "", self._own_connections.client_id, is_internal=True)
+        response = self._own_connections.run(lambda: self._registry.answer(request, sender))
         return read_answer(response.status, response.content, self.address, method, path)

@@ -274,7 +274,8 @@ def test_password_is_changed_only_if_a_login_with_it_fails(apply, secured, monke
 
     assert unchanged == ("", "Nothing to change.\n")
     assert [change["action"] for change in json.loads(changed.out)["changes"]] == ["alter"]
-    assert "SCRAM-SHA-256" not in secured.log_text()  # the listener does not offer it
+    other_lines = [line for line in secured.log_text().splitlines() if "millstream.changes" not in line]
+    assert "SCRAM-SHA-256" not in str(other_lines)  # the listener does not offer it
     assert "hunter" not in f"{created}{changed}{secured.log_text()}"
     assert run(["topics", "list", "-b", secured.bootstrap, *login("bob", "hunter2")]) == 1
     assert run(["topics", "list", "-b", secured.bootstrap, *login("bob", "hunter3")]) == 0

@@ -25,6 +25,7 @@ from millstream.broker.handler_support import Services
 from millstream.broker.log import LogConfig, LogManager
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta
 from millstream.broker.network import ClientQuotas
+from millstream.broker.network.change_log import ChangeLog
 from millstream.broker.network.request import Deferred, RequestContext, Session
 from millstream.broker.node.housekeeping import Housekeeping
 from millstream.broker.partition import LargeBatches, LogDirectorySync, Partition, PartitionTable, TruncationQueue
@@ -186,6 +187,7 @@ def _services_of(node: MetadataNode) -> Services:
         "departures": Departures(node.publisher, node_id=NODE_ID, probe=probe, listed_ms=lambda: 9000, loop=node.loop),
         "node_id": NODE_ID,
         "quotas": ClientQuotas(SystemClock()),
+        "change_log": ChangeLog(SystemClock()),
     }
     required = [each.name for each in fields(Services) if each.init and each.default is each.default_factory is MISSING]
     return Services(**dict.fromkeys(required) | present)

@@ -23,6 +23,7 @@ from millstream.broker.extensions.console.gateway.view import ClusterView
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.calls import call
 from millstream.broker.handler_support.cluster_health import everything_wrong, findings_of_cluster
+from millstream.broker.handler_support.logged_changes import logged
 from millstream.broker.handlers import APIS
 from millstream.broker.health.findings import Finding, worst_first
 from millstream.broker.metadata import SCHEMAS
@@ -113,7 +114,7 @@ class Visitor:
 
     def registry_to_change(self, permission: Permission) -> CallRegistry | None:
         self.require(permission, SCHEMAS)
-        return self._registry
+        return None if self._registry is None else partial(self._registry, sender=self._session)
 
     async def is_registered(self, path: str, body: bytes) -> bool:
         """Whether this registration would change nothing. False also if the registry refuses it, or does not answer."""
@@ -195,7 +196,9 @@ class _CheckedConnection(PeerConnection):
             self._permissions.require(permission, name, key)
         self._allowance.admit(request)
         slices = slices or services.slices
-        response = await self._peer.send(request, response_type, version=version, timeout_ms=timeout_ms, slices=slices)
+        # The other node sees only this node, so a change is logged here.
+        send = partial(self._peer.send, request, response_type, version=version, timeout_ms=timeout_ms, slices=slices)
+        response = await logged(services, self._session, request, send)
         self._allowance.count(response)
         if services.authorizer is not None:
             await slices.run(self._permissions.remove_hidden(response))

@@ -14,6 +14,7 @@ from support.groups.memory_partition import MemoryPartition
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.extensions.schemas.registry import LARGE_BODY_BYTES, SchemaRegistry
 from millstream.broker.extensions.schemas.routes import RegistryRequest
+from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.platform.clock import SystemClock
 
 SCHEMA = json.dumps({"schema": json.dumps("string")}).encode()
@@ -35,9 +36,10 @@ def new_registry(loop: asyncio.AbstractEventLoop) -> SchemaRegistry:
     unused = cast(Any, None)
     registry = SchemaRegistry(
         node_id=1,
-        publisher=unused,
+        publisher=MetadataPublisher(),
         controller=unused,
         connect=unused,
+        change_log=unused,
         clock=SystemClock(),
         loop=loop,
         slices=Slices(loop, now_ms=SystemClock().monotonic_ms),
