@@ -91,8 +91,8 @@ class Site(msgspec.Struct):
     report: SiteReport | None = None
 
     def problems(self) -> list[str]:
-        """The site's failing mirrors, and then `problem`."""
-        problems: list[str] = []
+        """The site's silence, its failing mirrors, and then `problem`."""
+        problems = ["no report for more than two minutes"] if self.state is SiteState.SILENT else []
         if self.report is not None:
             problems += self.report.failures
             if (others := self.report.failing - len(self.report.failures)) > 0:

@@ -43,12 +43,15 @@ def site_mirrors(entry: Mirror, receive: Setting | None) -> list[Mirror]:
     texts = entry.texts
     if texts.get(MERGE) != "true" or (receive is None and not texts.get(_URL)):
         return [entry]
-    incoming = {name: Setting(entry.place, text) for name, text in _INCOMING_DEFAULTS.items()}
-    for name, setting in entry.settings.items():
-        if is_of_connection(name) or name in (*_OF_BOTH, *_OF_INCOMING):
-            incoming[name] = setting
+    incoming = {
+        name: setting
+        for name, setting in entry.settings.items()
+        if is_of_connection(name) or name in (*_OF_BOTH, *_OF_INCOMING)
+    }
     if receive is not None:
         incoming["topics.include"] = receive
+    for name, text in _INCOMING_DEFAULTS.items():
+        incoming.setdefault(name, Setting(entry.place, text))
     if _LOGIN not in incoming and (login := _registry_login(texts_of(incoming))):
         incoming[_LOGIN] = Setting(entry.place, login)
     outgoing = {name: setting for name, setting in entry.settings.items() if name not in _OF_INCOMING}

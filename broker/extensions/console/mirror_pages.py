@@ -201,12 +201,12 @@ def _mirror_row(mirror: MirrorStatus) -> Sequence[object]:
     state: Html | str
     if _is_promoted(totals):
         state = _state(STOPPED)
+    elif mirror.fault and FAILED not in totals.states:
+        state = element("span", "needs attention", class_="state bad", title=mirror.fault)
     elif mirror.problem:
         state = element(
             "span", f"{_other_side(mirror).lower()} not reachable", class_="state bad", title=mirror.problem
         )
-    elif mirror.fault and FAILED not in totals.states:
-        state = element("span", "needs attention", class_="state bad", title=mirror.fault)
     elif mirror.warning:
         state = element("span", "name used twice", class_="state bad", title=mirror.warning)
     else:

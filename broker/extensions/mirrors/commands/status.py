@@ -16,7 +16,7 @@ from millstream.broker.extensions.mirrors.mirrors import Mirrors
 from millstream.broker.extensions.mirrors.outgoing.holds import led_offsets
 from millstream.broker.handler_support.other_nodes import other_nodes
 from millstream.broker.metadata import NO_LEADER, MetadataImage, MirrorEvent, MirrorEventKind, MirrorState, MirrorTopic
-from millstream.broker.operations.mirror_settings import PROMPT_S
+from millstream.broker.operations.mirror_settings import PROMPT_S, MirrorSettings
 from millstream.broker.text.mirror_secrets import shown
 from millstream.broker.wire.mirror_commands import DescribeMirrors
 
@@ -152,12 +152,12 @@ def _of_node(mirrors: Mirrors, command: DescribeMirrors) -> Steps[list[MirrorSta
             idle_s = time.monotonic() - mirrored.progress.advanced_s
             is_stalled = mirrored.is_wanted and idle_s > link.settings.stalled_s(mirrored.problem)
             if status.totals is not None:
-                status.totals.add(*_delay(mirrored, time.monotonic(), is_stalled=is_stalled))
+                status.totals.add(*_delay(mirrored, link.settings, time.monotonic(), is_stalled=is_stalled))
                 status.totals.stalled_partitions += is_stalled
             name_of_topic = mirrored.partition.topic
             if listed is None or name_of_topic in listed:
                 topic = topics.setdefault(name_of_topic, TopicStatus(name_of_topic, ""))
-                topic.partitions.append(_live(mirrored, mirrors.services.node_id, is_stalled=is_stalled))
+                topic.partitions.append(_live(mirrored, link.settings, mirrors.services.node_id, is_stalled=is_stalled))
         status.topics = list(topics.values())
         found.append(status)
     for other, sender in list(mirrors.senders.items()):
@@ -170,7 +170,9 @@ def _of_node(mirrors: Mirrors, command: DescribeMirrors) -> Steps[list[MirrorSta
     return found
 
 
-def _delay(mirrored: MirroredPartition, now_s: float, *, is_stalled: bool) -> tuple[int | None, int | None]:
+def _delay(
+    mirrored: MirroredPartition, settings: MirrorSettings, now_s: float, *, is_stalled: bool
+) -> tuple[int | None, int | None]:
     """How far a copy is behind: the `lag` and `behind_ms` of its status."""
     progress = mirrored.progress
     is_known = progress.source_end >= 0 and mirrored.is_wanted  # a paused copy does not ask for the source's end
@@ -180,12 +182,13 @@ def _delay(mirrored: MirroredPartition, now_s: float, *, is_stalled: bool) -> tu
     if progress.complete_s is None:
         return lag, round((now_s - progress.advanced_s) * 1000) if is_stalled else None
     behind_s = now_s - progress.complete_s
-    return lag, 0 if behind_s < PROMPT_S and not mirrored.problem else round(behind_s * 1000)
+    prompt_s = max(PROMPT_S, settings.fetch_wait_max_ms / 1000 + PROMPT_S / 2)  # an idle source answers only then
+    return lag, 0 if behind_s < prompt_s and not mirrored.problem else round(behind_s * 1000)
 
 
-def _live(mirrored: MirroredPartition, node_id: int, *, is_stalled: bool) -> PartitionStatus:
+def _live(mirrored: MirroredPartition, settings: MirrorSettings, node_id: int, *, is_stalled: bool) -> PartitionStatus:
     now_s = time.monotonic()
-    lag, behind_ms = _delay(mirrored, now_s, is_stalled=is_stalled)
+    lag, behind_ms = _delay(mirrored, settings, now_s, is_stalled=is_stalled)
     return PartitionStatus(
         mirrored.partition.index,
         STALLED if is_stalled else "",

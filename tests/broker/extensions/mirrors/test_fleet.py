@@ -166,6 +166,16 @@ def test_one_entry_sends_readings_and_receives_prices_and_the_centre_sees_when_t
 # --- reports ---
 
 
+def test_site_whose_records_are_refused_reports_that_with_its_backlog(tmp_path, centre):
+    centre.enrol("refused")
+    with running_site(tmp_path, centre, "refused", keys={"topics": "readings,forbidden"}) as site:
+        site.create("forbidden", "abc")
+
+        known = wait_until(lambda: (known := centre.wait_for("refused", SiteState.FAILING)).report.backlog and known)
+
+        assert known.problems()[0].startswith("refused: forbidden-0: TOPIC_AUTHORIZATION_FAILED")
+
+
 def test_idle_site_keeps_reporting_and_writes_nothing_to_its_disk(tmp_path, centre, monkeypatch):
     monkeypatch.setattr(site_table, "REPORT_S", 0.2)
     centre.enrol("idle")
@@ -208,7 +218,7 @@ def test_silent_sites_come_first_and_do_not_fail_the_health_of_the_centre(centre
 
     rows = [row for row in json.loads(capfd.readouterr().out) if row["name"].startswith("list-")]
     assert [(row["name"], row["state"], row["backlog"], row["problem"]) for row in rows] == [
-        ("list-d", "SILENT", 7, None),
+        ("list-d", "SILENT", 7, "no report for more than two minutes"),
         ("list-c", "FAILING", None, "why"),
         ("list-b", "UNKNOWN", None, None),
         ("list-a", "OK", 0, None),
