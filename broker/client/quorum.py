@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 from dataclasses import dataclass
 
 from millstream.broker.client.client import Client
@@ -47,3 +48,12 @@ def describe_quorum(client: Client) -> Quorum:
         for listener in node.listeners
     }
     return Quorum(state, listeners)
+
+
+def find_replica(replicas: list[ReplicaState], node_id: int) -> ReplicaState | None:
+    return next((replica for replica in replicas if replica.replica_id == node_id), None)
+
+
+def directory_id_of(replica: ReplicaState) -> str:
+    """As Kafka's tools print it."""
+    return base64.urlsafe_b64encode(replica.replica_directory_id).decode().rstrip("=")

@@ -12,7 +12,6 @@ from millstream.broker.client.quotas import Entity, alter_quotas, entity_name
 from millstream.broker.client.users import Credential, alter_user, describe_logins, describe_users
 from millstream.broker.operations.acl_mistakes import acl_mistake
 from millstream.broker.operations.administrators import administrator_losses
-from millstream.broker.operations.permission_sentences import sentence_of
 from millstream.broker.operations.plan import SILENT, Consent, Plan, Report, Result
 from millstream.broker.security import Acl, AclFilter
 from millstream.broker.text.printing import count_text
@@ -121,6 +120,8 @@ def with_effects(client: Client, plan: AccessChange, own_user: str | None) -> Ac
 
 
 def _title(change: AccessChange) -> str:
+    from millstream.broker.operations.permission_sentences import sentence_of  # imported late, as above
+
     exact = [wanted.only_match() for wanted in change.deleted_acls]
     steps = [
         *[f"set the password of {user}" for user, credentials in change.passwords.items() if credentials],

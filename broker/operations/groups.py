@@ -32,7 +32,6 @@ from millstream.broker.client.offsets import (
 )
 from millstream.broker.client.share_groups import describe_queue, forget_topics, set_start_offsets
 from millstream.broker.operations.plan import SILENT, Plan, Report, Result
-from millstream.broker.operations.readers import lag_text, sum_text
 from millstream.broker.operations.redrive_progress import redriven_queue
 from millstream.broker.text.printing import count_text
 from millstream.broker.text.topic_names import name_some
@@ -292,6 +291,9 @@ def reset_obstacle(group: GroupDescription | None) -> str:
 
 def plan_deletion(client: Client, group: str, topics: Mapping[str, list[int] | None] | None = None) -> GroupDeletion:
     """Delete a group, or only its offsets in `topics`. There, None stands for all partitions of a topic."""
+    # Imported late, because all commands for groups load this module.
+    from millstream.broker.operations.readers import lag_text, sum_text
+
     present, partitions = _progress(client, group, failed=set()), None
     if topics is None:
         if present.description and present.description.members:
@@ -310,7 +312,8 @@ def plan_deletion(client: Client, group: str, topics: Mapping[str, list[int] | N
         count = f"Unfinished jobs, counted in offsets: {sum_text(lags)}."
     else:
         loss = f"The group {group} loses its offsets in {names}. New consumers begin where auto.offset.reset says"
-        count = f"Offsets that it has not read: {_lag_text(client, present, lost, partitions)}."
+        counted = _counted_partitions(client, lost, partitions)
+        count = f"Offsets that it has not read: {lag_text(counted, present.offsets, offset_ranges(client, counted))}."
     losses = present.redrive_losses or [f"{loss}. By default, they skip all that is not finished."]
     return GroupDeletion(
         title=f"Delete the group {group}" if topics is None else f"Forget {name_some(list(topics))} in {group}",
@@ -322,14 +325,12 @@ def plan_deletion(client: Client, group: str, topics: Mapping[str, list[int] | N
     )
 
 
-def _lag_text(
-    client: Client, present: _Progress, lost: Sequence[TopicPartition], chosen: Mapping[str, list[int]] | None
-) -> str:
-    """The lag in the topics of `lost`, also where the group has no offset. `chosen` limits their partitions."""
+def _counted_partitions(
+    client: Client, lost: Sequence[TopicPartition], chosen: Mapping[str, list[int]] | None
+) -> list[TopicPartition]:
+    """The partitions of the topics of `lost`, also those without an offset. `chosen` limits them."""
     partitions = {*lost, *partitions_of_topics(client, {topic for topic, _ in lost})}
-    if chosen is not None:
-        partitions = {(topic, index) for topic, index in partitions if index in chosen[topic]}
-    return lag_text(partitions, present.offsets, offset_ranges(client, partitions))
+    return [(topic, index) for topic, index in sorted(partitions) if chosen is None or index in chosen[topic]]
 
 
 def plan_member_removal(client: Client, group: str, client_id: str | None = None) -> MemberRemoval:

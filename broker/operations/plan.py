@@ -12,11 +12,13 @@ in `extensions/console/confirmation.py` and in `setup/plan.py`. A dry run shows 
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
+from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.protocol import KafkaError
 
@@ -62,8 +64,8 @@ class Result(Generic[Done]):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
-    """Each operation has a subclass, which adds the facts for tables and JSON, and `apply(client, report)`.
+class Plan(ABC):
+    """Each operation has a subclass, which adds the facts for tables and JSON.
 
     `title` names the change, such as "Delete the topic orders". `losses` say what is lost or at risk, and stay the same
     while clients write. `counts` have the numbers, which may move. `notes` say what else matters, and what is not
@@ -94,3 +96,7 @@ class Plan:
     @property
     def sentences(self) -> list[str]:
         return [*self.losses, *self.counts, *self.notes]
+
+    @abstractmethod
+    def apply(self, client: Client, report: Report = SILENT) -> Result[Any]:
+        """Make the change, with all its later steps. Raises ClientError or KafkaError if it fails as a whole."""

@@ -78,8 +78,8 @@ def unescaped(separator: str) -> str:
 
 
 def with_full_stop(sentence: str) -> str:
-    """The sentence with a full stop, unless it is a question."""
-    return sentence if sentence.endswith("?") else f"{sentence}."
+    """The sentence with a full stop, unless it has one or is a question."""
+    return sentence if sentence.endswith((".", "?")) else f"{sentence}."
 
 
 def java_double_text(value: float) -> str:

@@ -52,21 +52,3 @@ def show_dry_run(*plans: Plan, as_json: bool = False) -> None:
 def _row(plan: Plan) -> dict[str, object]:
     sentences = {"losses": list(plan.losses), "counts": list(plan.counts), "notes": list(plan.notes)}
     return {"title": plan.title, **sentences, "consent": plan.consent.name.lower()}
-
-
-def say_effect(plan: Plan) -> None:
-    say(*plan.sentences)
-
-
-def ask_at_terminal(plan: Plan, *, yes: bool) -> None:
-    """For a command line that names the change itself. A person is asked, and a script only gets the sentences."""
-    say_effect(plan)
-    if plan.losses and not yes and sys.stdin.isatty() and sys.stderr.isatty():
-        confirm("yes", otherwise="nothing was changed")
-
-
-def ask_always(plan: Plan, words: str, *, yes: bool) -> None:
-    """For a command whose purpose is a loss. A script needs `yes`, or the `words` on its standard input."""
-    say_effect(plan)
-    if plan.losses and not yes:
-        confirm(words, otherwise="nothing was changed")

@@ -6,15 +6,22 @@ import asyncio
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from http import HTTPStatus
 from urllib.parse import quote
 
 from millstream.broker.client.schema_checks import conflict_in
 from millstream.broker.client.schema_files import unwrapped
-from millstream.broker.extensions.console.confirmation import Effect, Unchanged, confirm, is_from_page, require_name
+from millstream.broker.extensions.console.confirmation import (
+    Unchanged,
+    is_from_page,
+    obtain_consent,
+)
 from millstream.broker.extensions.console.gateway.permissions import ALTER_TOPIC, DELETE_TOPIC
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.contents import indent
+from millstream.broker.extensions.console.operations import blocking_registry, run_operation
+from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.extensions.console.parameters import whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
@@ -30,10 +37,10 @@ from millstream.broker.extensions.console.rendering.layout import (
 )
 from millstream.broker.metadata import name_some
 from millstream.broker.network.http import HttpError
+from millstream.broker.operations.subjects import SubjectDeletion, plan_change, plan_deletion
 from millstream.broker.schemas.refusals import TYPES, load_explanation
 from millstream.broker.schemas.values.schemas import AskRegistry
 from millstream.broker.security import WRITE_TOPIC
-from millstream.broker.text.printing import count_text
 
 LEVELS = ("BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE")
 # The most pairs of lines that the diff of two versions compares. If it would need more, everything between the first
@@ -134,42 +141,23 @@ async def change_subject(visitor: Visitor, subject: str, what: str, form: Mappin
     call_registry = visitor.registry_to_change(DELETE_TOPIC if what == "delete" else ALTER_TOPIC)
     if call_registry is None or what not in ("compatibility", "delete"):
         raise HttpError(HTTPStatus.NOT_FOUND, "nothing can be changed here")
-    name = quote(subject, safe="")
+    ask = blocking_registry(call_registry)
     if is_from_page(form):
         present = await subject_versions(visitor.registry_to_read(), subject, {})
         if form.get("level") == present.compatibility:
             raise Unchanged(f"the level is {present.compatibility} already")
-        if what == "delete" and (users := await _referring_subjects(call_registry, present)):
-            raise HttpError(HTTPStatus.CONFLICT, f"other subjects refer to {subject}: first delete {name_some(users)}")
-        confirm(form, _deletion_effect(present) if what == "delete" else None)
-    if what == "delete":
-        require_name(form, subject)
-        await call_registry(f"/subjects/{name}", "", method="DELETE")
-    else:
-        body = json.dumps({"compatibility": form.get("level", "")}).encode()
-        await call_registry(f"/config/{name}", "", body, "PUT")
-
-
-async def _referring_subjects(ask: AskRegistry, view: SubjectVersions) -> list[str]:
-    found: set[str] = set()
-    for version in view.versions:
-        for number in await ask(f"/subjects/{quote(view.subject, safe='')}/versions/{version}/referencedby", "") or ():
-            found.update(each["subject"] for each in await ask(f"/schemas/ids/{number}/versions", "") or ())
-    return sorted(found - {view.subject})
-
-
-def _deletion_effect(view: SubjectVersions) -> Effect:
-    return Effect(
-        title=f"Delete the subject {view.subject}",
-        button="Delete",
-        losses=[
-            f"It loses {count_text(len(view.versions), 'version')}: {name_some([*map(str, view.versions)])}.",
-            "Producers that look up their schema fail. The next schema is not checked against these versions, so "
-            "consumers may be unable to read its messages. Stored messages stay readable.",
-        ],
-        basis=view.versions,
-        name=view.subject,
-    )
+    if what == "compatibility":
+        await run_operation(visitor, plan_change(ask, subject, what, form.get("level", "")).apply)
+        return
+    plan = SubjectDeletion(ask=ask, subject=subject)
+    if is_from_page(form):
+        plan = await on_own_thread(partial(plan_deletion, ask, subject))
+    if plan.referrers:
+        raise HttpError(
+            HTTPStatus.CONFLICT, f"other subjects refer to {subject}: first delete {name_some(plan.referrers)}"
+        )
+    obtain_consent(form, plan, "Delete", basis=plan.versions)
+    await run_operation(visitor, plan.apply)
 
 
 def registration(subject: str = "", kind: str = "AVRO", text: str = "", version: int = 0) -> Html:

@@ -9,19 +9,18 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import ClientError, check
+from millstream.broker.client.errors import ClientError
 from millstream.broker.client.releases import features_of, known_releases
 from millstream.broker.health.upgrade import nodes_behind, nodes_of_older_releases, run_older_release
 from millstream.broker.metadata import METADATA_VERSION, NEWEST_LEVEL
+from millstream.broker.operations.features import SAFE_DOWNGRADE, UPGRADE, plan_levels
 from millstream.broker.tools.cli.options import Json, parse_settings
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import say, show_json, show_rows
+from millstream.broker.tools.cli.plans import REPORT, obtain_consent
 from millstream.protocol.messages.api_versions import ApiVersionsResponse
-from millstream.protocol.messages.cluster import FeatureUpdateKey, UpdateFeaturesRequest, UpdateFeaturesResponse
 
 app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="Show and change the feature levels of a cluster.")
-
-UPGRADE, SAFE_DOWNGRADE = 1, 2
 
 Execute = Annotated[
     bool, typer.Option("--execute/--dry-run", help="Change the levels, or only check and show the change.")
@@ -152,14 +151,10 @@ def _change(
 ) -> None:
     if unknown := wanted.keys() - found.keys():
         raise ClientError(f"not all brokers have the feature {min(unknown)}; they have: {', '.join(found)}")
-    if wanted:
-        updates = [
-            FeatureUpdateKey(feature=name, max_version_level=level, upgrade_type=upgrade_type)
-            for name, level in wanted.items()
-        ]
-        request = UpdateFeaturesRequest(feature_updates=updates, validate_only=not execute)
-        response = client.send_to_any(request, UpdateFeaturesResponse)
-        check(response.error_code, response.error_message, about="no level was changed")
+    plan = plan_levels(client, wanted, upgrade_type)
+    obtain_consent(plan, yes=True)  # the command is a dry run until --execute gives the consent
+    if execute:
+        plan.apply(client, REPORT)
     rows = [{"feature": name, "before": found[name].level, "after": level} for name, level in wanted.items()]
     if as_json:
         show_json({"executed": execute, "features": rows})
@@ -168,8 +163,6 @@ def _change(
     show_rows(rows, columns=columns, as_json=False, empty=_nothing_to_raise(found))
     if rows and not execute:
         say("This was a dry run. To change the levels, add --execute.")
-        if upgrade_type == UPGRADE and METADATA_VERSION in wanted:
-            say("A release that lacks this level cannot start afterwards.")
 
 
 def _nothing_to_raise(found: Mapping[str, Feature]) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 from collections.abc import Iterator
 from typing import Annotated
@@ -10,28 +9,20 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client, parse_addresses
-from millstream.broker.client.errors import ClientError, check
-from millstream.broker.client.quorum import Quorum, describe_quorum
+from millstream.broker.client.quorum import Quorum, describe_quorum, directory_id_of, find_replica
 from millstream.broker.health.cluster import controller_findings
 from millstream.broker.health.quorum import QuorumState
 from millstream.broker.tools.cli.options import Json, NodeId
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import say, show, show_rows
-from millstream.protocol import ErrorCode
+from millstream.broker.tools.cli.plans import REPORT, DryRun, show_dry_run
 from millstream.protocol.messages.quorum import (
-    AddRaftVoterRequest,
-    AddRaftVoterResponse,
-    Listener,
-    RemoveRaftVoterRequest,
-    RemoveRaftVoterResponse,
     ReplicaState,
 )
 
 app = typer.Typer(
     cls=KafkaGroup, no_args_is_help=True, help="Show, add and remove the voters of the controller quorum."
 )
-
-CONTROLLER_LISTENER = "CONTROLLER"
 
 
 @app.command("describe", cls=KafkaCommand)
@@ -72,7 +63,7 @@ def _summary(quorum: Quorum) -> Iterator[str]:
     """The output of `kafka-metadata-quorum describe --status`, without its first line, the cluster id."""
     state = quorum.state
     slowest = min(state.current_voters, key=lambda voter: voter.log_end_offset)
-    leader = _find(state.current_voters, state.leader_id) or slowest
+    leader = find_replica(state.current_voters, state.leader_id) or slowest
     yield f"LeaderId:               {state.leader_id}"
     yield f"LeaderEpoch:            {state.leader_epoch}"
     yield f"HighWatermark:          {state.high_watermark}"
@@ -83,13 +74,9 @@ def _summary(quorum: Quorum) -> Iterator[str]:
 
 
 def _node(quorum: Quorum, replica: ReplicaState) -> dict[str, object]:
-    node = {"id": replica.replica_id, "directoryId": _directory_id(replica)}
+    node = {"id": replica.replica_id, "directoryId": directory_id_of(replica)}
     listener = quorum.listeners.get(replica.replica_id)
     return node if listener is None else {**node, "endpoints": [listener]}
-
-
-def _directory_id(replica: ReplicaState) -> str:
-    return base64.urlsafe_b64encode(replica.replica_directory_id).decode().rstrip("=")
 
 
 @app.command("add", cls=KafkaCommand)
@@ -100,6 +87,7 @@ def add(
         str | None,
         typer.Option("--address", metavar="HOST:PORT", help="Its controller listener. Only Apache Kafka needs this."),
     ] = None,
+    dry_run: DryRun = False,
 ) -> None:
     """Make a running controller a voter. Three voters tolerate one failure, and five tolerate two.
 
@@ -107,28 +95,16 @@ def add(
     Example:
       millstream quorum add 4
     """
-    listeners = []
-    if address is not None:
-        addresses = parse_addresses(address)
-        if len(addresses) > 1:
-            raise typer.BadParameter("a node has one controller listener", param_hint="--address")
-        listeners = [Listener(name=CONTROLLER_LISTENER, host=host, port=port) for host, port in addresses]
-    quorum = client.retry(lambda: describe_quorum(client))
-    found = _find(quorum.state.observers, node)
-    if found is None and _find(quorum.state.current_voters, node) is None:
-        raise ClientError(f"node {node} does not read the metadata log; start it as a controller of this cluster")
-    if found is not None:
-        request = AddRaftVoterRequest(
-            cluster_id=None,
-            timeout_ms=client.timeout_ms,
-            voter_id=node,
-            voter_directory_id=found.replica_directory_id,
-            listeners=listeners,
-        )
-        response = client.send_to_any(request, AddRaftVoterResponse)
-        # DUPLICATE_VOTER counts as success: a retried request gets it if the first attempt worked.
-        if response.error_code != ErrorCode.DUPLICATE_VOTER:
-            check(response.error_code, response.error_message, about=f"node {node}")
+    from millstream.broker.operations.voters import plan_addition
+
+    addresses = [] if address is None else parse_addresses(address)
+    if len(addresses) > 1:
+        raise typer.BadParameter("a node has one controller listener", param_hint="--address")
+    plan = plan_addition(client, node, addresses[0] if addresses else None)
+    if dry_run:
+        show_dry_run(plan)
+        return
+    plan.apply(client, REPORT)
     say(f"Node {node} is a voter.")
 
 
@@ -140,6 +116,7 @@ def remove(
         str | None,
         typer.Option("--directory-id", metavar="ID", help="Refuse if the data directory of the node has another id."),
     ] = None,
+    dry_run: DryRun = False,
 ) -> None:
     """Remove a controller from the voters. Do this before you stop it permanently.
 
@@ -149,20 +126,13 @@ def remove(
     Example:
       millstream quorum remove 4
     """
-    quorum = client.retry(lambda: describe_quorum(client))
-    found = _find(quorum.state.current_voters, node)
-    if found is None:
-        raise ClientError(f"node {node} is not a voter")
-    if directory_id not in (None, _directory_id(found)):
-        raise ClientError(f"the data directory of node {node} has the id {_directory_id(found)}")
-    _require_majority_without(quorum, node)
-    request = RemoveRaftVoterRequest(cluster_id=None, voter_id=node, voter_directory_id=found.replica_directory_id)
-    response = client.send_to_any(request, RemoveRaftVoterResponse)
-    # Ignore an error if the node is no longer a voter. An active controller that removes itself steps down, so its
-    # answer is lost and the retry fails.
-    quorum = client.retry(lambda: describe_quorum(client))
-    if _find(quorum.state.current_voters, node) is not None:
-        check(response.error_code, response.error_message, about=f"node {node}")
+    from millstream.broker.operations.voters import plan_removal
+
+    plan = plan_removal(client, node, directory_id)
+    if dry_run:
+        show_dry_run(plan)
+        return
+    quorum = plan.apply(client, REPORT).done
     machine_count = len(client.retry(lambda: client.metadata([])).brokers)
     say(f"Node {node} is no longer a voter.")
     # Assume that all voters are available: right after an election, the active controller has no news of them yet.
@@ -170,21 +140,3 @@ def remove(
     left = QuorumState(quorum.state.leader_id, voters, available=voters)
     for finding in controller_findings(left, machine_count=machine_count):
         say(f"Warning: {finding.text}")
-
-
-def _find(replicas: list[ReplicaState], node_id: int) -> ReplicaState | None:
-    return next((replica for replica in replicas if replica.replica_id == node_id), None)
-
-
-def _require_majority_without(quorum: Quorum, node: int) -> None:
-    """Raises ClientError unless a majority of the other voters is up to date.
-
-    Without a majority, no controller could become active, and the change could not be undone."""
-    others = [replica for replica in quorum.state.current_voters if replica.replica_id != node]
-    if not others:
-        raise ClientError(f"node {node} is the only voter: add another controller first")
-    lagging = [replica.replica_id for replica in others if quorum.lag(replica)]
-    if len(others) - len(lagging) <= len(others) // 2:
-        raise ClientError(
-            f"without node {node}, too few voters would be available: start {', '.join(map(str, lagging))} first"
-        )

@@ -24,16 +24,15 @@ from millstream.broker.tools.cli.options import (
     NamesOnly,
     SchemaRegistry,
     Yes,
-    confirm,
     did_you_mean,
     with_options,
 )
 from millstream.broker.tools.cli.output import counted, say, show, show_json, show_result, show_rows
+from millstream.broker.tools.cli.plans import REPORT, DryRun, obtain_consent, show_dry_run
 from millstream.broker.tools.cli.records.registry_client import registry_of, registry_of_test
 
 DEFAULT_REGISTRY = "http://127.0.0.1:8081"
 MODES = ("readwrite", "readonly", "readonly_override", "import")
-CONFIRMATION = "delete schemas"
 # Where Apicurio Registry serves Confluent's API.
 APICURIO_PATH = "/ccompat"
 _REFERENCE = re.compile(r"([^=]+)=(.+):([0-9]{1,9})")
@@ -222,6 +221,7 @@ def alter(
     ] = None,
     mode: Annotated[str | None, typer.Option("--mode", metavar="MODE", help=f"One of {', '.join(MODES)}.")] = None,
     allow_new: AllowNew = False,
+    dry_run: DryRun = False,
     schema_registry: SchemaRegistry = None,
     as_json: Json = False,
 ) -> None:
@@ -232,16 +232,22 @@ def alter(
       millstream schemas alter orders-value --compatibility full
       millstream schemas alter --mode readonly
     """
+    from millstream.broker.operations.subjects import plan_change
+
     if (compatibility is None) == (mode is None):
         raise typer.BadParameter("give exactly one of --compatibility and --mode")
-    name, path, choices = ("compatibility", "/config", LEVELS) if mode is None else ("mode", "/mode", MODES)
+    name, choices = ("compatibility", LEVELS) if mode is None else ("mode", MODES)
     value = _one_of(choices, compatibility or mode or "", f"--{name}")
     registry = _registry(client, schema_registry)
     if subject is not None:
-        path += f"/{_quoted(subject)}"
+        _require_name(subject)
         if not _is_context(registry, subject):
             _versions(registry, subject, allow_new=allow_new)
-    registry.ask("PUT", path, {name: value})
+    plan = plan_change(registry.ask, subject, name, value)
+    if dry_run:
+        show_dry_run(plan, as_json=as_json)
+        return
+    plan.apply(client, REPORT)
     message = f"The {name} of {subject or 'the registry'} is now {value}."
     show_result({"subject": subject, name: value}, message, as_json=as_json)
 
@@ -254,40 +260,37 @@ def delete(
     permanent: Annotated[
         bool, typer.Option("--permanent", help="Also remove the ids, so that records may become unreadable.")
     ] = False,
+    dry_run: DryRun = False,
     yes: Yes = False,
     schema_registry: SchemaRegistry = None,
     as_json: Json = False,
 ) -> None:
     """Delete a subject, or one of its versions.
 
-    Consumers can still get the schemas by their ids, except after --permanent, which asks for a confirmation. So does
-    every deletion in Apicurio Registry, whose older releases keep nothing.
+    At a terminal, it asks first. Consumers can still get the schemas by their ids, except after --permanent, for which
+    a script needs --yes. So does every deletion in Apicurio Registry, whose older releases keep nothing.
 
     \b
     Examples:
       millstream schemas delete orders-value --version 2
       millstream schemas delete orders-value --permanent --yes
     """
+    from millstream.broker.operations.subjects import NoSuchSubject, plan_deletion
+
     registry = _registry(client, schema_registry)
-    path = f"/subjects/{_quoted(subject)}" + (f"/versions/{version}" if version else "")
-    if (permanent or APICURIO_PATH in (schema_registry or "")) and not yes:
-        say(f"Records that were written with these schemas of {subject} may become unreadable.")
-        confirm(CONFIRMATION, otherwise="nothing was deleted")
-    # A registry removes only what was deleted softly before. One without soft deletions has removed it already.
-    deleted = registry.ask("DELETE", path)
-    if permanent:
-        deleted = registry.ask("DELETE", f"{path}?permanent=true") or deleted
-    if deleted is None:
-        raise _not_found(registry, subject, version)
-    versions = [version] if version else deleted
+    _require_name(subject)
+    keeps_ids = APICURIO_PATH not in (schema_registry or "")
+    plan = plan_deletion(registry.ask, subject, version, is_permanent=permanent, keeps_ids=keeps_ids)
+    if dry_run:
+        if plan.versions == []:
+            raise _not_found(registry, subject, version)
+        show_dry_run(plan, as_json=as_json)
+        return
+    obtain_consent(plan, yes=yes)
     try:
-        kept = registry.get(f"/subjects/{_quoted(subject)}/versions?deleted=true") or ()
-    except ClientError as error:
-        raise ClientError(f"the deletion was accepted, but whether it is permanent is not known: {error}") from None
-    is_kept = not set(versions).isdisjoint(kept)
-    if permanent and is_kept:
-        raise ClientError(f"the schema registry has deleted the schemas of {subject}, but not permanently")
-    permanent = not is_kept
+        versions, permanent = plan.apply(client, REPORT).done
+    except NoSuchSubject:
+        raise _not_found(registry, subject, version) from None
     what = f"version {version}" if version else counted(len(versions), "version")
     message = f"Deleted {what} of {subject}{' permanently' if permanent else ''}."
     show_result({"subject": subject, "versions": versions, "permanent": permanent}, message, as_json=as_json)
@@ -326,9 +329,13 @@ def _is_context(registry: RegistryClient, subject: str) -> bool:
 
 
 def _quoted(subject: str) -> str:
+    _require_name(subject)
+    return quoted(subject)
+
+
+def _require_name(subject: str) -> None:
     if not subject.strip():
         raise InvalidArgument("the name of the subject is empty")
-    return quoted(subject)
 
 
 def _one_of(choices: Sequence[str], word: str, option: str) -> str:

@@ -368,7 +368,7 @@ def test_permanent_deletion_needs_a_confirmation(schemas, monkeypatch):
     schemas("create precious order.avsc", avro(ID))
     monkeypatch.setattr("sys.stdin", io.StringIO("yes\n"))
 
-    assert "nothing was deleted" in schemas("delete precious --permanent", code=1).err
+    assert "nothing was changed" in schemas("delete precious --permanent", code=1).err
     schemas("describe precious")
 
 

@@ -122,8 +122,9 @@ def test_answer_of_another_form_is_one_clear_error(server, schemas, tmp_path, mo
 
     code, said = schemas(*command.split())
 
-    assert (code, len(said.splitlines())) == (1, 1)
-    assert f"does not answer {asked} like a schema registry" in said
+    *plan, error = said.splitlines()
+    assert (code, bool(plan)) == (1, command.startswith("delete"))
+    assert f"does not answer {asked} like a schema registry" in error
 
 
 @pytest.mark.parametrize(("has_earlier_version", "code"), [(False, 0), (True, 1)])
