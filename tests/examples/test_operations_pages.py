@@ -107,12 +107,14 @@ def test_printed_configurations_form_a_cluster(tmp_path):
 def test_secure_cluster_replicates_and_refuses_a_wrong_password(tmp_path):
     cluster = ClusterProcess(tmp_path)
     places = addresses(cluster) | {"DNS:kafka-1": "IP:127.0.0.1", "/etc/millstream": tmp_path, DATA: tmp_path / "users"}
-    places["admin.port=9644"] = "admin.port=0"
     with Page("cluster-security.md", tmp_path, cluster.bootstrap, places) as page, ExitStack() as running:
-        first, admin, *_ = page.blocks("properties")
+        places["admin.port=9644"] = "admin.port=0"
+        admin, *_ = page.blocks("properties")
+        page.places = {"DNS:kafka-1": "IP:127.0.0.1"}
+        files = page.run_through("config example").split("\n\n")
+        page.places = places
         page.run_through("users set admin")
-        for node_id, node in cluster.nodes.items():
-            own = first.replace("node.id=1", f"node.id={node_id}").replace("//kafka-1", f"//kafka-{node_id}")
+        for (node_id, node), own in zip(cluster.nodes.items(), files, strict=True):
             configure(cluster, node_id, page, own)
             shutil.copytree(tmp_path / "users", node.data_directory)
             running.callback(node.kill)
@@ -126,6 +128,34 @@ def test_secure_cluster_replicates_and_refuses_a_wrong_password(tmp_path):
         wait_until(lambda: all(stores(node, b"hello") for node in cluster.nodes.values()))
         (tmp_path / "admin.properties").write_text(admin.replace("ADMIN_PASSWORD", "wrong"))
         assert page.shell("millstream topics list").returncode == 1
+
+
+@pytest.mark.exhaustive
+def test_team_is_onboarded_found_in_the_log_and_removed(tmp_path):
+    def write_settings(user, mechanism, password):
+        login = f"sasl.mechanism={mechanism}\nsasl.username={user}\nsasl.password={password}\n"
+        (tmp_path / f"{user}.properties").write_text(f"security.protocol=SASL_PLAINTEXT\n{login}")
+
+    settings = {
+        "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
+        "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-512",
+        "sasl.mechanism.inter.broker.protocol": "PLAIN",
+        "listener.name.sasl_plaintext.plain.sasl.jaas.config": "org.apache.kafka.common.security.plain.PlainLoginModule"
+        ' required username="admin" password="a" user_admin="a";',
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:admin",
+    }
+    write_settings("admin", "PLAIN", "a")
+    write_settings("billing", "SCRAM-SHA-512", "change-me")
+    with BrokerProcess(tmp_path / "node", settings) as node, Page("teams.md", tmp_path, node.bootstrap) as page:
+        page.use_settings("admin.properties")
+        (tmp_path / "billing.yaml").write_text(*page.blocks("yaml"))
+        page.run_through("configs alter")
+        (tmp_path / "node.log").write_text(node.log_text())
+
+        page.run_through("--dry-run")
+        page.run_through("topics delete")
+        assert page.shell("millstream export").stdout == "topics: {}\n"
 
 
 @pytest.mark.exhaustive

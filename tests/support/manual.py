@@ -39,6 +39,10 @@ class Page:
         self._shell_state.append(f"export MILLSTREAM_BOOTSTRAP_SERVERS={bootstrap}")
         self._shell_state += [f"export {name}={value}" for name, value in variables.items()]
 
+    def use_settings(self, path: str) -> None:
+        """The next commands connect with these client settings."""
+        self._shell_state.append(f"export MILLSTREAM_COMMAND_CONFIG={path}")
+
     def blocks(self, language: str) -> list[str]:
         return [textwrap.dedent(block) for block in re.findall(rf"```{language}\n(.*?) *```", self.text, re.DOTALL)]
 

@@ -86,7 +86,6 @@ _ELSEWHERE = {
     "export": "cli.admin.export.export",
     "clients": "cli.admin.clients.clients",
     "bench": "bench.cli.bench",
-    "config": "cli.admin.configs.example_app",
     "backup": "cli.data_directory.backup.backup",
     "restore": "cli.data_directory.backup.restore",
     "recover": "cli.data_directory.backup.recover",

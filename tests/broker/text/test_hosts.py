@@ -38,7 +38,7 @@ from millstream.broker.text.hosts import (
     split_address,
 )
 from millstream.broker.tools.cli import health
-from millstream.broker.tools.cli.admin.configs import example
+from millstream.broker.tools.cli.admin.config import example
 from millstream.broker.tools.processes.plan import plan_processes
 
 SPELLINGS = {
