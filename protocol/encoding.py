@@ -225,6 +225,8 @@ class _EncoderWriter:
             sent = f"{self.src.bind('codes', self.codes)}.get({value}, {value})"
         if self.count_error is not None and field.name in _COUNTED_FIELDS:
             sent = f"{self.src.bind('count_error', self.count_error)}({sent})"
+        if field.name == "topic_config_error_code":  # the topic was created, and only its settings are not shown
+            return sent
         return f"({value} and (on_error({value}, {', '.join(self._owners)}) or {sent}))"
 
     def _flush(self) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
@@ -16,23 +16,30 @@ from millstream.broker.text.printing import count_text, duration_text
 from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.messages.internal import DescribeClientsRequest, DescribeClientsResponse, DescribedClient
 
+_MINUTE_MS = 60_000
+_QUOTAS_MIN_VERSION = 1
 _CANNOT_TELL = "cannot tell who is connected, because it runs Apache Kafka or an older Millstream"
 
 
 @dataclass(frozen=True, slots=True)
 class ClientFilter:
-    """None matches all. `topic` also matches the topic of the last error."""
+    """None matches all. `topic` also matches the topic of the last error.
+
+    With `matches_parts`, a name matches if it contains the text, in any case."""
 
     topic: str | None = None
     user: str | None = None
     client_id: str | None = None
     host: str | None = None
     with_nodes: bool = False
+    matches_parts: bool = False
 
 
 @dataclass(slots=True)
 class ClientRow:
-    """The fields are those of `DescribedClient`. `error_topic` is the topic that `last_error` names."""
+    """The fields are those of `DescribedClient`. `error_topic` is the topic that `last_error` names.
+
+    `throttled_ms` is the longest time of any node, and `quotas` has the limit of each quota that has caused it."""
 
     user: str | None
     client_id: str | None
@@ -54,6 +61,13 @@ class ClientRow:
     last_error: str | None = None
     error_topic: str | None = None
     error_ms_ago: int | None = None
+    quotas: dict[str, float] = field(default_factory=dict)
+
+    @property
+    def load(self) -> float:
+        """The bytes of the last minute. A long pause hides them, so a throttled client counts with its quota."""
+        allowed = sum(rate for key, rate in self.quotas.items() if key.endswith("_byte_rate"))
+        return max(self.bytes_in + self.bytes_out, allowed * self.throttled_ms / 1000)
 
     @property
     def name(self) -> str | None:
@@ -67,7 +81,12 @@ class ClientRow:
     def throttled_text(self) -> str | None:
         if not self.throttled_ms:
             return None
-        return f"{self.throttled_ms} ms" if self.throttled_ms < 1000 else duration_text(self.throttled_ms / 1000)
+        pause = f"{self.throttled_ms} ms" if self.throttled_ms < 1000 else duration_text(self.throttled_ms / 1000)
+        return f"{pause} by {self.quotas_text}" if self.quotas else pause
+
+    @property
+    def quotas_text(self) -> str:
+        return " and ".join(f"{key}={rate:.16g}" for key, rate in self.quotas.items())
 
     @property
     def error_text(self) -> str | None:
@@ -108,8 +127,22 @@ def list_clients(client: Client, wanted: ClientFilter) -> ClientList:
     if shortened := sum(row.lacks_names for row in rows):
         result.notes.append(f"The nodes have left out some topics or groups of {count_text(shortened, 'client')}.")
     result.clients = [row for row in rows if _matches(wanted, row)]
-    result.clients.sort(key=lambda row: (-row.bytes_in - row.bytes_out, row.user or "", row.client_id or ""))
+    result.clients.sort(key=lambda row: (-row.load, -row.throttled_ms, row.user or "", row.client_id or ""))
     return result
+
+
+def throttled_clients(client: Client, nodes: Iterable[int]) -> list[ClientRow]:
+    """A row for each client that one of these nodes has throttled in the last minute, as far as the user may know.
+
+    Raises ClientError or KafkaError."""
+    rows = []
+    for node in nodes:
+        broker = client.broker(node)
+        if broker.api_versions.get(PrivateApiKey.DESCRIBE_CLIENTS, (0, 0))[1] >= _QUOTAS_MIN_VERSION:
+            response = broker.send(DescribeClientsRequest(only_throttled=True), DescribeClientsResponse)
+            check(response.error_code, response.error_message, about="cannot list the clients")
+            rows += [_sum({node: described}) for described in response.clients if described.quotas]
+    return rows
 
 
 def _ask(client: Client, node: int) -> list[DescribedClient] | str:
@@ -142,17 +175,23 @@ def _sum(by_node: Mapping[int, DescribedClient]) -> ClientRow:
         requests=sum(each.requests for each in parts),
         bytes_in=sum(each.bytes_in for each in parts),
         bytes_out=sum(each.bytes_out for each in parts),
-        throttled_ms=sum(each.throttled_ms for each in parts),
+        throttled_ms=max(each.throttled_ms for each in parts),
         writes=sorted({name for each in parts for name in each.writes}),
         reads=sorted({name for each in parts for name in each.reads}),
         groups=sorted({name for each in parts for name in each.groups}),
         lacks_names=any(each.lacks_names for each in parts),
+        quotas=dict(sorted((quota.key, quota.rate) for part in parts for quota in part.quotas)),
     )
     if failed := [each for each in parts if each.failure]:
-        last = min(failed, key=lambda each: each.failed_ms_ago)
+        last = min(failed, key=_error_rank)
         row.last_error, row.error_ms_ago = last.failure + _subject(last), last.failed_ms_ago
         row.error_topic = last.failed_name if last.failed_resource == Resource.TOPIC else None
     return row
+
+
+def _error_rank(client: DescribedClient) -> int:
+    """The lowest is shown. As on each node, a wrong password outranks other errors for a minute."""
+    return client.failed_ms_ago - (_MINUTE_MS if client.is_wrong_password else 0)
 
 
 def _subject(client: DescribedClient) -> str:
@@ -163,11 +202,16 @@ def _subject(client: DescribedClient) -> str:
 
 
 def _matches(wanted: ClientFilter, row: ClientRow) -> bool:
+    def has(text: str | None, *names: str | None) -> bool:
+        if text is not None and wanted.matches_parts:
+            return any(text.casefold() in name.casefold() for name in names if name)
+        return text in (None, *names)
+
     return (
-        wanted.topic in (None, row.error_topic, *row.writes, *row.reads)
-        and wanted.user in (None, row.user)
-        and wanted.client_id in (None, row.client_id)
-        and wanted.host in (None, row.host)
+        has(wanted.topic, row.error_topic, *row.writes, *row.reads)
+        and has(wanted.user, row.user)
+        and has(wanted.client_id, row.client_id)
+        and has(wanted.host, row.host)
     )
 
 

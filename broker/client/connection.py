@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, TypeVar
 
+from millstream import __version__
 from millstream.broker.client.dialing import dialer
 from millstream.broker.client.errors import (
     ClientError,
@@ -33,6 +34,7 @@ from millstream.broker.client.private_parts import (
 from millstream.broker.platform.keepalive import keep_alive, limit_retransmissions
 from millstream.broker.platform.real_time import monotonic_s
 from millstream.broker.text.hosts import certificate_name, host_and_port
+from millstream.broker.wire.requests import COMMAND_CLIENT_ID
 from millstream.protocol import ApiKey, ErrorCode, ProtocolError, Request, Response, decode, encoder
 from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, PrivateApiKey
 from millstream.protocol.headers import RequestHeader, decode_response_header, encode_request_header
@@ -47,7 +49,7 @@ Address = tuple[str, int]
 # A key of Kafka's APIs, or of the private APIs that Millstream nodes offer to the command line.
 AnyApi = ApiKey | PrivateApiKey
 
-CLIENT_ID = "millstream-cli"
+CLIENT_ID = COMMAND_CLIENT_ID
 CONNECT_TIMEOUT_S = 10.0
 # A connection counts as lost if the broker's host acknowledges nothing for this time. A busy broker's host still does.
 UNACKNOWLEDGED_S_MAX = 12
@@ -226,7 +228,7 @@ class Connection:
 
     def _request_versions(self) -> ApiVersionsResponse:
         """Set `api_versions`, and return the whole response."""
-        request = ApiVersionsRequest(client_software_name="millstream", client_software_version="0")
+        request = ApiVersionsRequest(client_software_name="millstream", client_software_version=__version__)
         with self._request():
             response = self._exchange(request, ApiVersionsResponse, 3)
             if response.error_code == ErrorCode.UNSUPPORTED_VERSION:

@@ -8,6 +8,7 @@ from contextlib import closing
 from dataclasses import replace
 from typing import TypeVar
 
+from millstream import __version__
 from millstream.broker.client.client import Bootstrap, Client
 from millstream.broker.client.connection import CLIENT_ID, Address, Connection
 from millstream.broker.client.errors import ClientError
@@ -46,7 +47,7 @@ def known_features(bootstrap: Bootstrap, brokers: Sequence[MetadataResponseBroke
 
 def features_of(connection: Connection) -> ApiVersionsResponse:
     """The levels that a broker supports, and those of its cluster."""
-    request = ApiVersionsRequest(client_software_name=CLIENT_ID, client_software_version="0")
+    request = ApiVersionsRequest(client_software_name=CLIENT_ID, client_software_version=__version__)
     return connection.send(request, ApiVersionsResponse)
 
 

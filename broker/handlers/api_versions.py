@@ -23,6 +23,7 @@ from millstream.broker.metadata import SUPPORTED, finalized
 from millstream.broker.network import Api, identity_field, incarnation_in
 from millstream.broker.network.client_quirks import ClientSoftware
 from millstream.broker.network.request import ANONYMOUS, RequestContext
+from millstream.broker.wire.requests import COMMAND_CLIENT_ID
 from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, ApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.api_versions import (
@@ -53,6 +54,7 @@ def handle(
         if not (SOFTWARE_NAME.fullmatch(software.name) and SOFTWARE_NAME.fullmatch(software.version)):
             return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
         context.session.software = software
+        context.session.activity.is_command = software.is_millstream and context.session.client_id == COMMAND_CLIENT_ID
     if context.api_version >= EXPECTED_NODE_MIN_VERSION and _expects_another_node(services, request):
         return ApiVersionsResponse(error_code=ErrorCode.REBOOTSTRAP_REQUIRED)
     image = services.metadata.image

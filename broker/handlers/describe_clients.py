@@ -1,6 +1,7 @@
 """DescribeClients (private API key 10012): the clients of this broker, for `millstream clients` and the console.
 
-It lists those of the listeners for clients, not those of a controller's listener.
+It lists those of the listeners for clients, not those of a controller's listener. Without DESCRIBE on the cluster, a
+user can only ask for the throttled clients, and gets its own.
 """
 
 from __future__ import annotations
@@ -9,25 +10,37 @@ from collections.abc import Iterable
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.access import is_allowed, require
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.hidden_parts import remove_hidden
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.network.activity import Topic
-from millstream.broker.network.client_table import Row
+from millstream.broker.network.client_table import WINDOW_MS, Row
 from millstream.broker.network.request import RequestContext
 from millstream.broker.security import Resource
 from millstream.protocol.api_keys import PrivateApiKey
-from millstream.protocol.messages.internal import DescribeClientsRequest, DescribeClientsResponse, DescribedClient
+from millstream.protocol.messages.internal import (
+    DescribeClientsRequest,
+    DescribeClientsResponse,
+    DescribedClient,
+    ThrottlingQuota,
+)
 
 
 def handle(
     services: Services, context: RequestContext, request: DescribeClientsRequest
 ) -> Steps[DescribeClientsResponse]:
-    require(services, context, permission_of(PrivateApiKey.DESCRIBE_CLIENTS, Resource.CLUSTER))
-    response = DescribeClientsResponse()
+    permission = permission_of(PrivateApiKey.DESCRIBE_CLIENTS, Resource.CLUSTER)
+    response, only_user = DescribeClientsResponse(), None
+    if not request.only_throttled:
+        require(services, context, permission)
+    elif not services.quotas.are_set:
+        return response
+    elif not is_allowed(services, context, permission):
+        only_user = context.session.principal.removeprefix("User:")
     for row in (yield from services.clients.rows()):
-        response.clients.append(_described(row, services.metadata.image, services.clock.monotonic_ms()))
+        if (row.quotas or not request.only_throttled) and only_user in (None, row.key.user):
+            response.clients.append(_described(row, services.metadata.image, services.clock.monotonic_ms()))
         yield
     # Another node asks for its console, which hides what its own user may not see.
     if services.quotas.is_node(context.session):
@@ -49,14 +62,17 @@ def _described(row: Row, image: MetadataImage, now_ms: int) -> DescribedClient:
         requests=requests,
         bytes_in=bytes_in,
         bytes_out=bytes_out,
-        throttled_ms=throttled_ms,
+        throttled_ms=min(throttled_ms, WINDOW_MS),  # the pauses of several connections overlap
         writes=_existing(image, row.written),
         reads=_existing(image, row.read),
         groups=list(map(str, row.groups)),
         lacks_names=row.lacks_names,
     )
+    if throttled_ms:
+        client.quotas = [ThrottlingQuota(key=key, rate=rate) for key, rate in row.last_quotas().items()]
     if (failure := row.failure) is not None:
         client.failure, client.failed_ms_ago = failure.text, now_ms - failure.at_ms
+        client.is_wrong_password = failure.is_wrong_password
         names = [failure.name] if isinstance(failure.name, str) else _existing(image, [failure.name])
         if failure.resource is not None and names:
             client.failed_resource, client.failed_name = failure.resource, names[0]

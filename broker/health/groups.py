@@ -32,6 +32,7 @@ class CauseKind(StrEnum):
     NO_LEADER = "no_leader"
     OPEN_TRANSACTION = "open_transaction"
     RECORDS_DELETED = "records_deleted"
+    THROTTLED = "throttled"
     STUCK = "stuck"
     MEMBER_TIMEOUTS = "member_timeouts"
     REBALANCES = "rebalances"
@@ -84,6 +85,8 @@ class GroupFacts:
     missing_topics: Sequence[str] = ()
     name: str = ""
     is_paused: bool = False
+    # By the client id of each member that is throttled: the quota, as in consumer_byte_rate=1000.
+    quotas: Mapping[str, str] = field(default_factory=dict)
     # The offset and the age in milliseconds of the next record, for the `stuck_candidates`. Transaction markers and
     # aborted records can lie between the committed offset and that record.
     waiting_records: Mapping[TopicPartition, tuple[int, int]] = field(default_factory=dict)
@@ -158,7 +161,7 @@ def lag_causes(group: GroupFacts) -> list[Cause]:
         command = f"millstream groups resume {shlex.quote(group.name)}"
         paused = Cause(CauseKind.PAUSED, f"The queue is paused, so no worker gets jobs until `{command}`.")
         return [paused, *_of_partitions(group), *_of_members(group)]
-    return [*_of_partitions(group), *_of_stuck(group), *_of_history(group), *_of_members(group)]
+    return [*_of_partitions(group), *_of_quotas(group), *_of_stuck(group), *_of_history(group), *_of_members(group)]
 
 
 def start_text(*, is_shared: bool) -> str:
@@ -216,6 +219,15 @@ def _of_transaction(key: TopicPartition, held: HeldBack, holder: Holder | None) 
         f"{problem} The producer {holder.transactional_id} began it {duration_text(holder.open_ms / 1000)} ago, and "
         f"its timeout is {duration_text(holder.timeout_ms / 1000)}."
     )
+
+
+def _of_quotas(group: GroupFacts) -> Iterator[Cause]:
+    if group.quotas:
+        members = name_some([f'"{client_id}" by {quota}' for client_id, quota in group.quotas.items()], NAMED_MAX)
+        yield Cause(
+            CauseKind.THROTTLED,
+            f"A quota throttles members: {members}. To let them read faster, raise it with `millstream quotas set`.",
+        )
 
 
 def _of_stuck(group: GroupFacts) -> Iterator[Cause]:

@@ -1,7 +1,8 @@
 """What handlers note about the client of a connection: its topics, its group and its last error.
 
 client_table.py collects it. An error keeps no message of its response, because that could quote a record, a setting,
-or the name of a topic that the reader of the table may not see.
+or the name of a topic that the reader of the table may not see. The message about a batch that is too large
+has only sizes, so it is kept.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple, Protocol
 
-from millstream.broker.security import Permission, Resource
+from millstream.broker.security import Permission, QuotaKey, Resource
 from millstream.broker.text.printing import without_middle
 from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, ApiKey, PrivateApiKey
 from millstream.protocol.errors import ErrorCode
@@ -35,6 +36,13 @@ _TRIALS = frozenset(
         (ApiKey.CONSUMER_GROUP_DESCRIBE, ErrorCode.GROUP_ID_NOT_FOUND),
     ]
 )
+# Millstream's commands also try these requests for details, and succeed without them. They show their real errors.
+_QUESTIONS = frozenset(
+    key
+    for key in (*ApiKey, *PrivateApiKey)
+    if key.name.startswith("LIST_") or "DESCRIBE" in key.name or key is PrivateApiKey.MIRRORS
+)
+_TOO_LARGE = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
 # The fields in which responses name what an error is about.
 _SUBJECTS = {
     **dict.fromkeys(("name", "topic", "topic_name", "topic_id"), Resource.TOPIC),
@@ -61,6 +69,7 @@ class Failure(NamedTuple):
     resource: Resource | None = None
     name: Topic = ""
     reason: str = ""
+    is_wrong_password: bool = False
 
     @property
     def text(self) -> str:
@@ -75,7 +84,18 @@ class Failure(NamedTuple):
 class Activity:
     """Only what exists goes into `written` and `read`, so a client cannot fill them."""
 
-    __slots__ = ("_now_ms", "claimed_user", "failure", "fetching", "group", "is_final", "read", "written")
+    __slots__ = (
+        "_now_ms",
+        "claimed_user",
+        "failure",
+        "fetching",
+        "group",
+        "is_command",
+        "is_final",
+        "quotas",
+        "read",
+        "written",
+    )
 
     def __init__(self, now_ms: Callable[[], int] = lambda: 0) -> None:
         self._now_ms = now_ms
@@ -84,6 +104,10 @@ class Activity:
         # The session of the last fetch. Its quiet partitions are not read again, so they never get into `read`.
         self.fetching: Fetching | None = None
         self.group: str | None = None
+        # The quotas that have throttled the client, with their limits.
+        self.quotas: dict[QuotaKey, float] = {}
+        # Whether the client is one of Millstream's commands.
+        self.is_command = False
         self.failure: Failure | None = None
         # Whether the connection is being closed, and `failure` has all that is to be said about it.
         self.is_final = False
@@ -95,12 +119,15 @@ class Activity:
         last = self.failure
         if code in _ROUTINE or (api_key, code) in _TRIALS:
             return
-        if last is not None and last.reason and (last.api_key, last.code) == (api_key, code):
+        reason = ""
+        if api_key == ApiKey.PRODUCE and code in _TOO_LARGE:
+            reason = without_middle(owners[0].error_message or "", NAME_LENGTH_MAX)
+        elif last is not None and last.reason and (last.api_key, last.code) == (api_key, code):
             return  # `note_denial` has the details
         for owner in owners:
             for attribute, resource in _SUBJECTS.items():
                 if name := getattr(owner, attribute, None):
-                    self._note(api_key, code, resource, name)
+                    self._note(api_key, code, resource, name, reason)
                     return
         self._note(api_key, code)
 
@@ -122,5 +149,6 @@ class Activity:
     ) -> None:
         if not 0 < len(name) <= NAME_LENGTH_MAX:
             resource, name = None, ""
-        if not self.is_final:
-            self.failure = Failure(self._now_ms(), api_key, code, resource, name, reason)
+        if self.is_final or (self.is_command and api_key in _QUESTIONS):
+            return
+        self.failure = Failure(self._now_ms(), api_key, code, resource, name, reason, self.claimed_user is not None)

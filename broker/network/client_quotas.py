@@ -48,8 +48,15 @@ _PERCENT_PER_NS = 100 / 1e9
 class _Limit:
     """A quota that applies to a client: the allowed rate, and the meter of all clients that share this quota."""
 
+    key: QuotaKey
     rate: float
     meter: RateMeter
+
+    def throttle_ms(self, session: Session, now_ms: int) -> int:
+        throttle_ms = self.meter.throttle_ms(self.rate, now_ms)
+        if throttle_ms:
+            session.activity.quotas[self.key] = self.rate
+        return throttle_ms
 
 
 class ClientQuotas:
@@ -153,7 +160,7 @@ class ClientQuotas:
         is_first = limit.meter.is_idle(now_ms)
         limit.meter.record(response_bytes, now_ms)
         if not is_first:
-            throttle_ms = max(throttle_ms, limit.meter.throttle_ms(limit.rate, now_ms))
+            throttle_ms = max(throttle_ms, limit.throttle_ms(session, now_ms))
         if throttle_ms:
             limit.meter.record(-response_bytes, now_ms)
         return throttle_ms
@@ -181,7 +188,7 @@ class ClientQuotas:
         limit = self._limit(session, QuotaKey.REQUEST_PERCENTAGE)
         if limit is None:
             return 0
-        return min(limit.meter.throttle_ms(limit.rate, self._clock.monotonic_ms()), SHORT_THROTTLE_MS_MAX)
+        return min(limit.throttle_ms(session, self._clock.monotonic_ms()), SHORT_THROTTLE_MS_MAX)
 
     # --- changes of topics -------------------------------------------------------------------------------------
 
@@ -191,7 +198,10 @@ class ClientQuotas:
         if found is None:
             return 0
         rate, payer = found
-        return self._bucket(payer).throttle_ms(rate, self._clock.monotonic_ms())
+        throttle_ms = self._bucket(payer).throttle_ms(rate, self._clock.monotonic_ms())
+        if throttle_ms:
+            session.activity.quotas[QuotaKey.CONTROLLER_MUTATION_RATE] = rate
+        return throttle_ms
 
     def record_mutations(self, session: Session, partitions: int) -> None:
         found = None if self.is_node(session) else self._find(session, QuotaKey.CONTROLLER_MUTATION_RATE)
@@ -224,7 +234,7 @@ class ClientQuotas:
             return 0
         now_ms = self._clock.monotonic_ms()
         limit.meter.record(amount, now_ms)
-        return limit.meter.throttle_ms(limit.rate, now_ms)
+        return limit.throttle_ms(session, now_ms)
 
     def _limit(self, session: Session, key: QuotaKey) -> _Limit | None:
         client = key, session.principal, session.client_id
@@ -246,7 +256,7 @@ class ClientQuotas:
             self._drop_meters()
         # A lowered quota begins without usage. What the higher one allowed could otherwise cause a pause of an hour.
         meter = RateMeter() if former is None or rate < former.rate else former.meter
-        limit = self._meters[key, payer] = _Limit(rate, meter)
+        limit = self._meters[key, payer] = _Limit(key, rate, meter)
         return limit
 
     def _drop_meters(self) -> None:

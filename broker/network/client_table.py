@@ -25,6 +25,7 @@ from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.network.activity import NAME_LENGTH_MAX, Failure, Topic
 from millstream.broker.network.request import Session
 from millstream.broker.platform.clock import Clock
+from millstream.broker.security import QuotaKey
 from millstream.broker.text.printing import without_middle
 
 WINDOW_MS, PERIOD_MS = 60_000, 10_000
@@ -72,6 +73,13 @@ class Row:
     # Whether a limit has kept out some of these.
     lacks_names: bool = False
     failure: Failure | None = None
+    # The quotas that have throttled the client, each with its limit and the last time.
+    quotas: dict[QuotaKey, tuple[float, int]] = field(default_factory=dict)
+
+    def last_quotas(self) -> dict[QuotaKey, float]:
+        """The quotas that have throttled the client last. One pause can be much longer than a minute."""
+        last_ms = max((at_ms for _, at_ms in self.quotas.values()), default=0)
+        return {key: rate for key, (rate, at_ms) in self.quotas.items() if at_ms > last_ms - WINDOW_MS}
 
     def last_minute(self, now_ms: int) -> Counts:
         """The period in which the minute begins counts in proportion."""
@@ -85,8 +93,13 @@ class Row:
         self.counts[period] = tuple(map(add, self.counts[period], counts)) if period in self.counts else counts
 
     def add_failure(self, failure: Failure | None) -> None:
-        if failure is not None and (self.failure is None or failure.at_ms >= self.failure.at_ms):
+        if failure is not None and (self.failure is None or _rank(failure) >= _rank(self.failure)):
             self.failure = failure
+
+
+def _rank(failure: Failure) -> int:
+    """For a minute, a wrong password outranks the errors of the user's other connections."""
+    return failure.at_ms + (WINDOW_MS if failure.is_wrong_password else 0)
 
 
 class ClientTable:
@@ -148,6 +161,9 @@ class ClientTable:
         if any(counts):
             row.add_counts(period, counts)
         row.add_failure(activity.failure)
+        if activity.quotas:
+            row.quotas |= {key: (rate, now_ms) for key, rate in activity.quotas.items()}
+            activity.quotas.clear()
         if session.software.text:
             row.software = without_middle(session.software.text, NAME_LENGTH_MAX)
         if activity.fetching is not None:

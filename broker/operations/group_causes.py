@@ -8,7 +8,8 @@ from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
 
-from millstream.broker.client.client import Client
+from millstream.broker.client.client import Client, partitions_in
+from millstream.broker.client.connected_clients import throttled_clients
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import GroupDescription, existing_partitions, missing_topics
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
@@ -25,9 +26,12 @@ from millstream.broker.health.groups import (
     lag_causes,
     stuck_candidates,
 )
+from millstream.broker.security import QuotaKey
 from millstream.broker.wire.group_history import Recent
 from millstream.protocol import KafkaError, TopicPartition
 from millstream.protocol.messages.groups import SHARE_PROTOCOL
+
+_READING_QUOTAS = {QuotaKey.CONSUMER_BYTE_RATE, QuotaKey.REQUEST_PERCENTAGE}
 
 
 def find_causes(
@@ -67,6 +71,8 @@ def find_causes(
         name=group.group,
         is_paused=is_paused,
     )
+    with suppress(refusal, ClientError, KafkaError):
+        facts = replace(facts, quotas=_quotas(client, group, readable))
     waiting = {key: at for key, at in stuck_candidates(facts, positions).items() if may_read(key[0])}
     with suppress(refusal):
         facts = replace(facts, waiting_records=waiting_records(client, waiting, ends))
@@ -77,6 +83,20 @@ def _current_positions(client: Client, group: GroupDescription) -> Mapping[Topic
     if group.protocol_type == SHARE_PROTOCOL:
         return {key: each.start for key, each in share_offsets(client, group.group).items()}
     return committed_offsets(client, group.group)
+
+
+def _quotas(client: Client, group: GroupDescription, lagging: Sequence[TopicPartition]) -> dict[str, str]:
+    """The quotas with which the leaders of the `lagging` partitions throttle members, by client id."""
+    members = {(member.client_id, member.host.removeprefix("/")) for member in group.members}
+    if not members or not lagging:
+        return {}
+    partitions = partitions_in(client.topics(sorted({topic for topic, _ in lagging})))
+    leaders = {partitions[key].leader_id for key in lagging if key in partitions}
+    quotas = {}
+    for row in throttled_clients(client, sorted(leader for leader in leaders if leader >= 0)):
+        if (row.client_id, row.host) in members and row.quotas.keys() & _READING_QUOTAS:
+            quotas[row.client_id or ""] = row.quotas_text
+    return dict(sorted(quotas.items()))
 
 
 def _holders(client: Client, stable_offsets: Mapping[TopicPartition, int]) -> dict[TopicPartition, Holder]:

@@ -14,6 +14,8 @@ CONSUMER_REPLICA = -1
 # With this replica id, ListOffsets is answered by any replica, and includes uncommitted records.
 DEBUGGING_REPLICA = -2
 
+COMMAND_CLIENT_ID = "millstream-cli"
+
 
 def produce_request(
     batches: Mapping[TopicPartition, bytes],

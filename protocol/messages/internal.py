@@ -35,6 +35,7 @@ from millstream.protocol.schema import (
     Array,
     Boolean,
     Bytes,
+    Float64,
     Int8,
     Int16,
     Int32,
@@ -359,11 +360,11 @@ class DescribeLoginsResponse(Response, api=PrivateApiKey.DESCRIBE_LOGINS, versio
     has_any_name: Boolean = False
 
 
-class DescribeClientsRequest(Request, api=PrivateApiKey.DESCRIBE_CLIENTS, versions=(0, 0)):
-    pass
+class DescribeClientsRequest(Request, api=PrivateApiKey.DESCRIBE_CLIENTS, versions=(0, 1)):
+    only_throttled: Boolean = field(since=1)
 
 
-class DescribeClientsResponse(Response, api=PrivateApiKey.DESCRIBE_CLIENTS, versions=(0, 0)):
+class DescribeClientsResponse(Response, api=PrivateApiKey.DESCRIBE_CLIENTS, versions=(0, 1)):
     error_code: Int16 = 0
     error_message: NullableString = None
     clients: Array[DescribedClient] = field()
@@ -396,3 +397,11 @@ class DescribedClient(Struct):
     # The type of the resource as in ACLs, or 0. Its name is null if the receiver may not see it.
     failed_resource: Int8 = 0
     failed_name: NullableString = None
+    is_wrong_password: Boolean = field(since=1)
+    # The quotas that have caused `throttled_ms`.
+    quotas: Array[ThrottlingQuota] = field(since=1)
+
+
+class ThrottlingQuota(Struct):
+    key: String = ""
+    rate: Float64 = 0.0

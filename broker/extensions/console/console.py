@@ -17,7 +17,7 @@
 | /groups/NAME/queue | a share group as a queue: jobs that wait, are in work or failed |
 | /groups/NAME/reset | preview of new offsets: `to`, `topic`, `time`, `offset` |
 | /transactions | transactions that hold consumers back, and transactional ids: `filter` |
-| /clients | who is connected: `topic`, `user`, `client-id`, `ip`, `nodes` |
+| /clients | who is connected: `topic`, `user`, `client-id`, `ip`, `nodes`, `sort` |
 | /schemas | subjects of the schema registry: `filter` |
 | /schemas/SUBJECT | two versions side by side: `left`, `right` |
 | /connect | connectors of Kafka Connect |

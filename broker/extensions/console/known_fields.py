@@ -155,7 +155,7 @@ PAGES: Mapping[str, Sequence[str]] = {
     "topics/*/deletion": ("before", "partition", "time", "offset"),
     "topics/*/erasure": ("key", "key_type", "skip_unclear", "partition", "offset"),
     "groups/*/reset": ("to", "topic", "time", "offset"),
-    "clients": ("topic", "user", "client-id", "ip", "nodes"),
+    "clients": ("topic", "user", "client-id", "ip", "nodes", "sort"),
     "schemas/*": ("left", "right"),
     "connect/*": ("class",),
     "mirrors/*": ("skip",),

@@ -20,7 +20,7 @@ cdef class FastProduce(PendingProduce):
     cdef int64_t request_bytes, throttle_ms
 
     @cython.locals(place=Py_ssize_t, is_late=bint, partitions=dict, pending=PendingBatches, span=tuple)
-    cdef list append_all(self, data, list batches, dict local)
+    cdef list append_all(self, data, list batches, dict local, set written)
     cdef tuple _append_general(self, place, partition, data, tuple span, now_ms)
     cdef _find(self, topic, index)
     cpdef complete(self)

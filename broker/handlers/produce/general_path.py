@@ -234,7 +234,6 @@ class GeneralProduce(PendingProduce):
         name_or_id = topic.topic_id if self.version >= TOPIC_ID_MIN_VERSION else topic.name
         try:
             partition = self._find(topic, data.index)
-            self._session.activity.written.add(partition.topic)
             if self._refused:
                 refusal = self._refused.get((name_or_id, data.index))
                 if refusal is not None:
@@ -248,6 +247,7 @@ class GeneralProduce(PendingProduce):
             self.services.partitions.batch_refused(name_or_id, data.index, data.records or b"")
             self.refuse(place, error)
         else:
+            self._session.activity.written.add(partition.topic)
             if result is not None:
                 fill_in(response, result)
         return response
@@ -291,7 +291,8 @@ class GeneralProduce(PendingProduce):
             return None
         activity = self._session.activity
         for topic in self.response.responses:
-            for code in {each.error_code for each in topic.partition_responses if each.error_code}:
-                activity.note_error(ApiKey.PRODUCE, code, topic)
+            for partition in topic.partition_responses:
+                if partition.error_code:
+                    activity.note_error(ApiKey.PRODUCE, partition.error_code, partition, topic)
         activity.is_final = True
         return CloseConnection(f"a produce request with acks=0 failed with {ErrorCode(failed.error_code).name}")

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from millstream import __version__
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError
@@ -101,6 +102,6 @@ def _settings(client: Client, kind: ResourceType, name: str, keys: list[str]) ->
 
 
 def _metadata_version(client: Client) -> int | None:
-    request = ApiVersionsRequest(client_software_name=CLIENT_ID, client_software_version="0")
+    request = ApiVersionsRequest(client_software_name=CLIENT_ID, client_software_version=__version__)
     features = client.send_to_any(request, ApiVersionsResponse).finalized_features
     return next((feature.max_version_level for feature in features if feature.name == "metadata.version"), None)

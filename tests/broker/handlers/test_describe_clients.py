@@ -1,5 +1,7 @@
 """DescribeClients: each way to write, to read and to fail reaches the row of its client."""
 
+import re
+
 import pytest
 from support.processes.raw_client import produce_request
 
@@ -45,7 +47,15 @@ def test_producer_has_its_topic_its_bytes_and_its_error(node, acks, version):
     produce(node, orders, 7000, acks, version)
     produce(node, node.create("moved", leader=2), 1, acks, version)
     row = described(node)
-    assert (row.failure, row.failed_name) == ("MESSAGE_TOO_LARGE in Produce", "orders")
+    assert re.fullmatch(r"MESSAGE_TOO_LARGE in Produce: the batch has 70\d\d bytes, .*bytes=6000", row.failure)
+    assert (row.failed_name, row.writes) == ("orders", ["orders"])
+
+
+@pytest.mark.parametrize(("acks", "version"), [(1, 8), (0, 8)])
+def test_producer_does_not_write_a_topic_that_refuses_all_its_batches(node, acks, version):
+    produce(node, node.create("orders", configs={"max.message.bytes": 6000}, **ALONE), 7000, acks, version)
+
+    assert described(node).writes == []
 
 
 @pytest.mark.parametrize("version", [4, 12, 17])
