@@ -101,7 +101,8 @@ class Erasure(Plan):
         if not self.found:
             return Result(NOT_FOUND)
         written = self._write_tombstones(client, self.found)
-        report.say("Waiting for the compaction of all replicas.")
+        if not self.needs_short_lag:
+            report.say("Waiting for the compaction of all replicas.")
         lag = ShortLag(client, self.topic)
         try:
             self._await_compaction(client, written, lag, report)

@@ -5,6 +5,7 @@ it has a third answer. The first row that fits one of the typed keys decides:
 
 | the key of a record | answer |
 |---|---|
+| has a header that names its schema | as the last four rows say |
 | is the typed number in binary | yes if a number type is chosen, else unclear |
 | has the bytes of the typed text | yes, but unclear if it is another number of the chosen type |
 | is another number of the chosen type, and no schema of the registry can be meant | no |
@@ -65,13 +66,13 @@ class TypedKeys:
     def include(self, key: bytes, headers: Sequence[Header]) -> bool:
         """Raises UnclearKey."""
         named = framed(key, headers, "key")
-        is_in_header = named is not None and named.is_in_header
-        is_number = not is_in_header and self._number_type is not None and self._number_type.read(key) is not None
-        if is_number:
+        if named is not None and named.is_in_header:
+            return self._include_decoded(named)
+        if self._number_type is not None and self._number_type.read(key) is not None:
             return key in self._chosen or self._include_other_number(key, named)
         if key in self._exact:
             return True
-        if key in self._numbers and not is_in_header:
+        if key in self._numbers:
             if self._number_type is None:
                 advice = f"to erase it, too, choose the key type {self._numbers[key]}"
                 raise UnclearKey(f"may be the same number in binary: {advice}")
@@ -101,7 +102,7 @@ class TypedKeys:
         try:
             reading = own.decoder.read(named.payload)
         except ValueError as error:
-            raise UnclearKey(f"cannot be decoded, like others: {error}") from None
+            raise UnclearKey(f"is one of those that cannot be decoded: {error}") from None
         value, latest = _parsed(reading.unnamed or reading.text), self._schema(None)
         if value in own.typed and not reading.loss:
             return True
@@ -171,7 +172,7 @@ def _agree(one: Any, other: Any) -> bool:
     if isinstance(one, list) and isinstance(other, list):
         return len(one) == len(other) and all(map(_agree, one, other))
     mine, theirs = set(_leaves(one)), set(_leaves(other))
-    return mine <= theirs or theirs <= mine
+    return (mine <= theirs or theirs <= mine) and bool(mine) == bool(theirs)
 
 
 def _leaves(value: Any) -> Iterator[str]:

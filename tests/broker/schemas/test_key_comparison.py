@@ -63,6 +63,11 @@ def test_key_with_a_schema(typed, schema_id, stored, expected):
     assert answer(typed, written(schema_id, stored)) is expected
 
 
+@pytest.mark.parametrize(("typed", "expected"), [("2", NO), ('{"id": 25}', YES)])
+def test_key_whose_header_names_its_schema_is_no_text(typed, expected):
+    assert TypedKeys([typed], None, SCHEMAS.get).include(b"2", [("__key_schema_id", b"\0\0\0\0\1")]) is expected
+
+
 def test_protobuf_key_is_found_in_any_order_of_its_fields():
     assert answer('{"id": 7, "shop": 1}', b"\0\0\0\0\6\0" + b"\x10\x01\x08\x07") is YES
 
@@ -79,6 +84,7 @@ def test_key_that_cannot_be_decoded_is_unclear(key):
         ("ada", b"adam", NO),
         ("ada", b'"ada"', UNCLEAR),
         ("ada", b'"adam"', NO),
+        ("ada", b"{}", NO),
         ('{"id": 7}', b'{"id":7}', UNCLEAR),
         ('{"id": 7}', b'{"id":8}', NO),
         ('{"id": 7}', b"7", UNCLEAR),
