@@ -32,7 +32,7 @@ def exported_topics(client: Client, notes: list[str]) -> dict[str, Any]:
     _require_all_visible(client)
     copies = mirrored_topics(client)
     if copies is None:
-        raise ClientError("you may not describe the mirrors, so their copies cannot be told from other topics")
+        raise ClientError("you may not describe the mirrors, so it is unknown which topics are their copies")
     topics = [topic for topic in client.topics(None) if not topic.is_internal and topic.name not in copies]
     by_name = {topic.name: topic for topic in topics if topic.name and not _is_created_by_a_service(topic.name)}
     described = describe_many_configs(client, ResourceType.TOPIC, list(by_name))
