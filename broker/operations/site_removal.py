@@ -15,7 +15,7 @@ from millstream.broker.client.quotas import describe_quotas
 from millstream.broker.client.sites import SITE_TOPIC, Site, SiteState, list_sites
 from millstream.broker.client.topics import delete_topic
 from millstream.broker.client.users import describe_users
-from millstream.broker.operations.access import AccessChange, plan_access
+from millstream.broker.operations.access import AccessChange, plan_access, with_effects
 from millstream.broker.operations.plan import SILENT, Consent, Plan, Report, Result
 from millstream.broker.security import Acl, AclEffect, PatternType, Resource
 from millstream.broker.text.printing import count_text
@@ -69,13 +69,15 @@ def plan_site_removal(client: Client, name: str) -> SiteRemoval:
     access = AccessChange(deleted_acls=list(map(only, sorted(acls))))
     if is_own_user:
         access = _without_user(client, name, acls.union(of_user))
-    access = plan_access(client, access)
+    access = with_effects(client, plan_access(client, access), client.user)
     kept = sorted({acl.principal for acl in acls} - ({principal} if is_own_user else set()))
     doubts = _doubts(sites[name]) if name in sites else []
     return SiteRemoval(
         title=f"Remove the site {name}",
         losses=[_deleted_sentence(name, access, has_table=name in sites), *doubts, *access.losses],
+        counts=access.counts,
         notes=[
+            *access.notes,
             "The records of the site stay. If it ever connects again, it sends all records that it still has again.",
             *(f"{other} stays with its other ACLs, because it may also serve others." for other in kept),
         ],
