@@ -27,8 +27,8 @@ from millstream.protocol import ZERO_UUID, ApiKey, ErrorCode
 from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.config_numbers import AlterOperation, ResourceType
 
-# For how many groups a connection remembers that one of its commits is in the log.
-GROUPS_OF_CONNECTION_MAX = 1000
+# How many of its logged changes a connection remembers.
+REMEMBERED_MAX = 10_000
 # The commands of wire/mirror_commands.py, and the actions of `ChangeTopics`, that only ask or only hurry the copy.
 _MIRROR_QUESTIONS = ("describe", "plan", "sync", "schemas", "compare", "compare-briefly")
 _MECHANISM_NAMES = {number: name for name, number in SCRAM_MECHANISMS.items()}
@@ -48,6 +48,12 @@ class Exchange:
     def write(self, action: str, result: Result, /, **details: object) -> None:
         self.log.write(self.session, action, result, **details)
 
+    def remember(self, change: Hashable) -> None:
+        """Note on the connection that the log has a change that its client may repeat. See `was_logged`."""
+        if self.session.logged_changes is None or len(self.session.logged_changes) >= REMEMBERED_MAX:
+            self.session.logged_changes = set()
+        self.session.logged_changes.add(hash(change))
+
     def results(self, codes: Iterable[tuple[Hashable, int]]) -> Steps[Callable[[Hashable], Result]]:
         """A function that returns the result of one part of the request. `codes` are those of the response."""
         by_key: dict[Hashable, int] = {}
@@ -64,6 +70,10 @@ class Exchange:
 
     def results_in_order(self, answers: Iterable[Any]) -> Steps[Callable[[Hashable], Result]]:
         return self.results((index, answer.error_code) for index, answer in enumerate(answers))
+
+
+def was_logged(session: Session, change: Hashable) -> bool:
+    return hash(change) in (session.logged_changes or ())
 
 
 # --- topics and records ----------------------------------------------------------------------------------------
@@ -113,6 +123,17 @@ def _delete_records(exchange: Exchange) -> Steps[None]:
     for topic in exchange.request.topics:
         offsets = ((part.partition_index, part.offset) for part in topic.partitions)
         yield from _write_partitions(exchange, "delete-records", result_of, topic.name, "before", offsets)
+
+
+def _compact_log(exchange: Exchange) -> Steps[None]:
+    """An erasure repeats this request until the values are gone. It begins with a trial, whose offset is 0."""
+    request = exchange.request
+    change = topic, partition, end_offset = request.topic, request.partition, request.end_offset
+    if (end_offset or exchange.result != OK) and not was_logged(exchange.session, change):
+        exchange.write("erase-records", exchange.result, topic=topic, partition=partition, before=end_offset)
+        if exchange.result == OK:
+            exchange.remember(change)
+    yield
 
 
 def _check_log(exchange: Exchange) -> Steps[None]:
@@ -227,7 +248,7 @@ def _alter_client_quotas(exchange: Exchange) -> Steps[None]:
 
 
 def _offset_commit(exchange: Exchange) -> Steps[None]:
-    group, session = exchange.request.group_id, exchange.session
+    group = exchange.request.group_id
     result_of = yield from _partition_results(exchange, exchange.response.topics)
     for topic in exchange.request.topics:
         offsets = ((part.partition_index, part.committed_offset) for part in topic.partitions)
@@ -235,9 +256,7 @@ def _offset_commit(exchange: Exchange) -> Steps[None]:
             exchange, "set-offsets", result_of, topic.name, "offsets", offsets, group=group
         )
         if OK in results:
-            if session.reset_groups is None or len(session.reset_groups) >= GROUPS_OF_CONNECTION_MAX:
-                session.reset_groups = set()
-            session.reset_groups.add(hash(group))
+            exchange.remember(group)
 
 
 def _offset_delete(exchange: Exchange) -> Steps[None]:
@@ -428,6 +447,7 @@ DESCRIPTIONS: Mapping[int, Callable[[Exchange], Steps[None]]] = {
     ApiKey.DELETE_TOPICS: _delete_topics,
     ApiKey.CREATE_PARTITIONS: _create_partitions,
     ApiKey.DELETE_RECORDS: _delete_records,
+    PrivateApiKey.COMPACT_LOG: _compact_log,
     PrivateApiKey.CHECK_LOG: _check_log,
     ApiKey.WRITE_TXN_MARKERS: _write_txn_markers,
     ApiKey.ALTER_CONFIGS: partial(_alter_configs, "replace-settings"),

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 from millstream.broker.event_loop.slices import ELEMENTS_AT_ONCE_MAX, finish
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.calls import Handle, call
-from millstream.broker.handler_support.change_descriptions import DESCRIPTIONS, Exchange
+from millstream.broker.handler_support.change_descriptions import DESCRIPTIONS, Exchange, was_logged
 from millstream.broker.network.change_log import INTERRUPTED, Result
 from millstream.broker.network.request import Deferred, RequestContext, Session
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
@@ -34,9 +34,7 @@ def with_change_log(key: int, handle: Handle) -> Handle:
         return handle
 
     def handle_and_log(services: Services, context: RequestContext, request: Any) -> Any:
-        if key == ApiKey.OFFSET_COMMIT and not _is_reset(services, context.session, request):
-            return handle(services, context, request)
-        if _is_of_a_node(services, context.session):
+        if not _needs_line(services, context.session, key, request):
             return handle(services, context, request)
         return logged(services, context.session, request, partial(_response, handle, services, context, request))
 
@@ -73,6 +71,12 @@ async def _response(handle: Handle, services: Services, context: RequestContext,
     return response
 
 
+def _needs_line(services: Services, session: Session, key: int, request: Any) -> bool:
+    if key == ApiKey.OFFSET_COMMIT and not _is_reset(services, session, request):
+        return False
+    return services.change_log.is_enabled and not _is_of_a_node(services, session)
+
+
 def _is_of_a_node(services: Services, session: Session) -> bool:
     """Whether a node sends the request for a coordinator, or for a user whom it logs itself, as the console does.
 
@@ -90,7 +94,7 @@ def _is_reset(services: Services, session: Session, request: OffsetCommitRequest
     all_offsets = ((topic, offset) for topic in request.topics[:ELEMENTS_AT_ONCE_MAX] for offset in topic.partitions)
     offsets = list(islice(all_offsets, ELEMENTS_AT_ONCE_MAX))
     lacks_epoch = any(offset.committed_leader_epoch < 0 for _, offset in offsets)
-    is_first = hash(request.group_id) not in (session.reset_groups or ())
+    is_first = not was_logged(session, request.group_id)
     if lacks_epoch == is_first:
         return is_first
     stored, topics_by_id = services.groups.offsets.stored(request.group_id), services.metadata.image.topics_by_id

@@ -88,8 +88,8 @@ class Session:
     is_follower: bool = False
     # How many partitions the last fetch has read, for the metrics.
     fetched_partitions: int = 0
-    # Hashes of the groups for which the log of changes has a commit of this connection. None until the first one.
-    reset_groups: set[int] | None = None
+    # Hashes of the changes of this connection that are logged only once. None until the first one.
+    logged_changes: set[int] | None = None
     # For `millstream clients`. The sessions of a connection share it.
     activity: Activity = field(default_factory=Activity, compare=False)
 

@@ -34,7 +34,6 @@ NOT_LOGGED = {
         LIST_CONFIG_RESOURCES LIST_PARTITION_REASSIGNMENTS""",
     "the work of producers and consumers": """
         PRODUCE WRITE_ROUND INIT_PRODUCER_ID ADD_PARTITIONS_TO_TXN ADD_OFFSETS_TO_TXN END_TXN TXN_OFFSET_COMMIT
-        COMPACT_LOG
         JOIN_GROUP SYNC_GROUP HEARTBEAT LEAVE_GROUP CONSUMER_GROUP_HEARTBEAT STREAMS_GROUP_HEARTBEAT
         SHARE_GROUP_HEARTBEAT SHARE_FETCH SHARE_ACKNOWLEDGE""",
     "about a connection": "API_VERSIONS SASL_HANDSHAKE SASL_AUTHENTICATE GET_TELEMETRY_SUBSCRIPTIONS PUSH_TELEMETRY",
@@ -47,9 +46,10 @@ NOT_LOGGED = {
     "a node has one directory": "ALTER_REPLICA_LOG_DIRS",
 }
 # These rows are for APIs with changes, but change nothing themselves.
-UNCHANGING = (ApiKey.ELECT_LEADERS, PrivateApiKey.CHECK_LOG, PrivateApiKey.MIRRORS)
+UNCHANGING = (ApiKey.ELECT_LEADERS, PrivateApiKey.COMPACT_LOG, PrivateApiKey.CHECK_LOG, PrivateApiKey.MIRRORS)
 FURTHER_ROWS = [
     Api(ApiKey.ELECT_LEADERS, [], {"topic_partitions": ONE, "topic": "missing", "partitions": [0]}, case="missing"),
+    Api(PrivateApiKey.COMPACT_LOG, [], {"end_offset": 1}, case="erasure"),
     Api(PrivateApiKey.CHECK_LOG, [], {"gives_up": True}, case="gives up"),
     Api(PrivateApiKey.MIRRORS, [], {"command": b'{"type": "delete", "name": "missing"}'}, case="delete"),
     Api(ApiKey.CREATE_ACLS, [], given.ACL, case="at a controller", listener=CONTROLLER),
@@ -156,6 +156,14 @@ def test_registration_is_logged_when_it_is_new_or_denied(node):
 
     assert (denied["user"], denied["path"], denied["error"]) == (f"User:{outsider}", path, "HTTP 403")
     assert (new["action"], new["path"], new["result"], new["id"] > 0) == ("register-schema", path, "ok", True)
+
+
+def test_erasure_is_logged_once_although_it_tries_and_repeats_its_request(node):
+    scene = Scene(node)
+
+    [line] = lines_of(node, lambda: [scene.do(PrivateApiKey.COMPACT_LOG, end_offset=end) for end in (0, 1, 1)])
+
+    assert (line["action"], line["topic"], line["before"]) == ("erase-records", scene.values["topic"], 1)
 
 
 def test_dry_runs_and_questions_give_no_line(node):
