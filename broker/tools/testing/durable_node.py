@@ -32,7 +32,13 @@ from millstream.broker.platform.ports import Reservation, claim_any_port, reserv
 from millstream.broker.text.hosts import PORT_MAX, host_and_port
 from millstream.broker.text.properties import escape_value
 from millstream.broker.tools.cli.announced_settings import describe_node
-from millstream.broker.tools.cli.announcement import HOST_LOCK_FILE, RUN_DIRECTORY, Announcement, RunningNode, running_node
+from millstream.broker.tools.cli.announcement import (
+    HOST_LOCK_FILE,
+    RUN_DIRECTORY,
+    Announcement,
+    RunningNode,
+    running_node,
+)
 from millstream.broker.tools.cli.cluster.local_cluster import PLAN_FILE, Interrupted
 from millstream.broker.tools.cli.cluster.local_listeners import bootstrap_listener, with_reserved_port
 from millstream.broker.tools.cli.cluster.local_ports import CONSOLE_PORT, REGISTRY_PORT

@@ -36,7 +36,8 @@ def test_broker_imports_no_other_command_and_no_typer() -> None:
     assert "millstream.broker.node.node" in imported
     prefix = "millstream.broker.tools.cli."
     cli_modules = {name.removeprefix(prefix) for name in imported if name.startswith(prefix)}
-    assert cli_modules == {"app", "node_log", "output", "serve"}
+    of_announcement = {"announced_settings", "announcement", "cluster", "cluster.local_listeners"}
+    assert cli_modules == {"app", "node_log", "output", "serve", *of_announcement}
     client_modules = {name for name in imported if name.startswith("millstream.broker.client.")}
     assert client_modules == {"millstream.broker.client.errors"}
     unwanted = ("tools.bench", "extensions", "network.http", "security.kerberos")
