@@ -173,5 +173,5 @@ def twins_sentence(name: str, one: str, other: str) -> str:
     who = f"copies of one disk, with cluster id {one}" if one == other else f"the clusters {one} and {other}"
     return (
         f"two sites have the same name, {name}: {who}. The records of both arrive, but their header does not tell them "
-        "apart. Give one site a mirror with another name, which sends the records of that site again"
+        "apart. Give the mirror of one site another name in its set-up file"
     )

@@ -116,7 +116,7 @@ class Mirror(msgspec.Struct, frozen=True):
         return self.settings.get("mirror.direction") == "out"
 
 
-class SentProgress(msgspec.Struct, frozen=True, array_like=True):
+class SentProgress(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """How far an outgoing mirror has sent a partition. All offsets are those of this cluster."""
 
     # Each record before `offset` is committed at the target, or was aborted, skipped or lost.
@@ -125,13 +125,15 @@ class SentProgress(msgspec.Struct, frozen=True, array_like=True):
     leader_epoch: int = -1
     # The offset after the last record that the target has. It shows later whether the target is still the same.
     copied_end_offset: int = 0
-    # How many offsets before `offset` were deleted before they were sent.
+    # How many offsets before `offset` were skipped, or deleted before they were sent.
     lost_records: int = 0
     # Since when the target has lacked records. None if it has all.
     behind_since_ms: int | None = None
+    # The present target should have the records from this offset on. -1 if that is not known.
+    first_offset: int = -1
 
 
-class SentOffsets(msgspec.Struct, frozen=True, array_like=True):
+class SentOffsets(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """What the metadata keep of a partition that an outgoing mirror sends: its progress, and an operator's choices."""
 
     progress: SentProgress
@@ -139,6 +141,8 @@ class SentOffsets(msgspec.Struct, frozen=True, array_like=True):
     accepted_records: int = 0
     # Records before this offset are skipped if the target refuses them.
     skipped_end_offset: int = 0
+    # The end of the partition when the mirror was last renamed. Earlier records may have been sent under a former name.
+    renamed_end_offset: int = 0
 
 
 # By topic id and partition.

@@ -50,10 +50,12 @@ TOKEN_URL = "sasl.oauthbearer.token.endpoint.url"
 # effect.
 _CONNECTION = ("security.protocol", "sasl.", "ssl.")
 MERGE = "mirror.merge"
+TARGET_ID = "mirror.target.cluster.id"
+RENAMED_FROM = "mirror.renamed.from"
 # The value of `acls.include` that selects no ACL, because no type of resource has this name.
 NO_ACLS = "none"
 # The settings that only outgoing mirrors have.
-ONLY_OUTGOING = (MERGE, "compression.type", "linger.ms")
+ONLY_OUTGOING = (MERGE, "compression.type", "linger.ms", TARGET_ID)
 # A site's link is often metered, down, or long. Every consumer can read gzip. A transaction has the records of one
 # fetch, and costs several round trips.
 _MERGE_DEFAULTS = {
@@ -151,6 +153,12 @@ class MirrorSettings:
 
     mirror_merge: bool = boolean(
         False, "With `true`, an outgoing mirror appends to topics that other sites write, too. It cannot be changed."
+    )
+    mirror_target_cluster_id: str = string(
+        "", "The only cluster to which an outgoing mirror sends. By default, that is the first one that has answered."
+    )
+    mirror_renamed_from: tuple[str, ...] = listing(
+        (), "The former names of a merging mirror. It does not send again what it has sent under them."
     )
     compression_type: str = string(
         "producer",
@@ -327,6 +335,8 @@ def _require_effect(settings: MirrorSettings) -> None:
             raise ConfigError(f"{name} is only for mirrors that copy to another cluster (--to)", key=name)
         if name in _NOT_FOR_MERGE and settings.mirror_merge:
             raise ConfigError(f"{name} has no effect on a merging mirror, which only appends records", key=name)
+    if settings.mirror_renamed_from and not settings.mirror_merge:
+        raise ConfigError(f"{RENAMED_FROM} is only for merging mirrors", key=RENAMED_FROM)
     if settings.mirror_merge and settings.schema_registry_url:
         raise ConfigError(
             "a merging mirror copies no schemas, because the registries of two sites give one id to different schemas. "

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from functools import partial
 
+from msgspec.structs import replace
+
 from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import Declared, send_command
 from millstream.broker.operations.mirror_settings import DEFINITIONS
@@ -22,21 +24,23 @@ def plan_mirrors(plan: Plan, client: Client, mirrors: Mapping[str, Mirror], *, c
     for name, mirror in mirrors.items():
         if PrivateApiKey.MIRRORS not in client.any().api_versions:
             raise SetupError(mirror.place, "only Millstream runs mirrors: apply this entry to the Millstream cluster")
+        command = DeclareMirror(name, mirror.texts, checks_now, declared=list(mirrors))
         with refused_at(mirror.place):
-            found = send_command(client, DeclareMirror(name, mirror.texts, checks_now, dry_run=True), Declared)
+            found = send_command(client, replace(command, dry_run=True), Declared)
         if found.conflict:
             plan.conflicts.append(f"{mirror.place}: mirror {name} stays as it is: {found.conflict}")
-        elif found.changed:
-            detail = ", ".join(_described(mirror.texts, found.changed))
+        elif found.changed or found.former_name:
+            renamed = [f"renamed from {found.former_name}"] if found.former_name else []
+            detail = ", ".join([*renamed, *_described(mirror.texts, found.changed)])
             change = Change("create" if found.is_new else "alter", "mirror", name, detail)
-            plan.add(change, partial(_declare, client, mirror, checks_now, plan.warnings))
+            plan.add(change, partial(_declare, client, mirror, command, plan.warnings))
 
 
-def _declare(client: Client, mirror: Mirror, checks_now: bool, warnings: list[str]) -> bool:
+def _declare(client: Client, mirror: Mirror, command: DeclareMirror, warnings: list[str]) -> bool:
     with refused_at(mirror.place):
-        made = send_command(client, DeclareMirror(mirror.name, mirror.texts, checks_now), Declared)
+        made = send_command(client, command, Declared)
     warnings += [f"mirror {mirror.name}: {each}" for each in made.warnings]
-    return bool(made.changed)
+    return bool(made.changed or made.former_name)
 
 
 def _described(texts: Mapping[str, str], keys: Iterable[str]) -> Iterable[str]:

@@ -40,12 +40,16 @@ class DeclareMirror(msgspec.Struct, tag="declare"):
     """Create a mirror of a set-up file, or give it these settings. Its other settings stay. The result is `Declared`.
 
     It needs neither an answer of the other cluster nor a topic to copy. Without `checks_now`, that cluster is not even
-    asked, and the mirror's status reports what is wrong there."""
+    asked, and the mirror's status reports what is wrong there.
+
+    `declared` names the mirrors of the file. A new merging mirror takes the place of one that is not among them, and
+    merges the same topics into the same centre."""
 
     name: str
     settings: dict[str, str]
     checks_now: bool
     dry_run: bool = False
+    declared: list[str] | None = None
 
     def __repr__(self) -> str:  # leaves out the settings, which can contain passwords
         return f"DeclareMirror({self.name!r})"

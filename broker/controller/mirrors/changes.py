@@ -78,7 +78,7 @@ class ResumeFailed(msgspec.Struct, tag="resume", frozen=True):
     partitions: list[int]
 
 
-class SentChange(msgspec.Struct, frozen=True, array_like=True):
+class SentChange(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """New values for the fields of a partition's `SentOffsets`. None keeps a field as it is."""
 
     topic_id: bytes
@@ -86,6 +86,7 @@ class SentChange(msgspec.Struct, frozen=True, array_like=True):
     progress: SentProgress | None = None
     accepted_records: int | None = None
     skipped_end_offset: int | None = None
+    renamed_end_offset: int | None = None
 
 
 class SetSentOffsets(msgspec.Struct, tag="sent", frozen=True):
@@ -99,6 +100,27 @@ class SetSentOffsets(msgspec.Struct, tag="sent", frozen=True):
     removed: list[tuple[bytes, int]] = []
 
 
-Change = SetMirror | RemoveMirror | AddMirroredTopics | SetTopicState | PartitionReport | ResumeFailed | SetSentOffsets
+class RenameMirror(msgspec.Struct, tag="rename", frozen=True):
+    """Replace the outgoing mirror `former` by one with the same target and progress. `changes` apply to it."""
+
+    former: str
+    name: str
+    settings: dict[str, str]
+    changes: list[SentChange]
+
+    def __repr__(self) -> str:
+        return f"RenameMirror({self.former!r}, {self.name!r})"
+
+
+Change = (
+    SetMirror
+    | RemoveMirror
+    | RenameMirror
+    | AddMirroredTopics
+    | SetTopicState
+    | PartitionReport
+    | ResumeFailed
+    | SetSentOffsets
+)
 # Topics or partitions that were refused, with the reason.
 Refusals = dict[str, str]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from millstream.broker.controller.mirrors.changes import (
     SetMirror,
 )
@@ -11,6 +13,7 @@ from millstream.broker.metadata import (
     Mirror,
     MirrorRecord,
     RemoveMirrorRecord,
+    SentOffsetsRecord,
 )
 from millstream.protocol.errors import ErrorCode, KafkaError
 
@@ -28,7 +31,16 @@ def set_mirror(image: MetadataImage, change: SetMirror) -> list[MetadataRecord]:
         )
     if known is None and not change.is_new:
         raise unknown_mirror(image, change.name)
-    return [MirrorRecord(change.name, change.source_cluster_id, change.settings, sorted(topics), sorted(topic_ids))]
+    records: list[MetadataRecord] = [
+        MirrorRecord(change.name, change.source_cluster_id, change.settings, sorted(topics), sorted(topic_ids))
+    ]
+    if known is not None and known.source_cluster_id != change.source_cluster_id:
+        # A new target is not owed the records that the former one got.
+        for key, sent in image.sent_offsets.get(change.name, {}).items():
+            if sent.progress.first_offset >= 0:
+                progress = replace(sent.progress, first_offset=-1)
+                records.append(SentOffsetsRecord(change.name, *key, replace(sent, progress=progress)))
+    return records
 
 
 def unknown_mirror(image: MetadataImage, name: str) -> KafkaError:

@@ -6,12 +6,14 @@ from zlib import crc32
 
 import msgspec
 
-from millstream.broker.controller.mirrors.changes import SentChange, SetSentOffsets
+from millstream.broker.controller.mirrors.changes import RenameMirror, SentChange, SetSentOffsets
 from millstream.broker.controller.mirrors.definitions import unknown_mirror
 from millstream.broker.metadata import (
     MetadataImage,
     MetadataRecord,
     Mirror,
+    MirrorRecord,
+    RemoveMirrorRecord,
     SentOffsets,
     SentOffsetsRecord,
 )
@@ -37,6 +39,24 @@ def set_sent_offsets(image: MetadataImage, change: SetSentOffsets) -> list[Metad
     return records
 
 
+def rename_mirror(image: MetadataImage, change: RenameMirror) -> list[MetadataRecord]:
+    """All records are in one entry, so leaders keep the unsent records throughout."""
+    former = image.mirrors.get(change.former)
+    if former is None:
+        if change.name in image.mirrors:
+            return []
+        raise unknown_mirror(image, change.former)
+    offsets: dict[tuple[bytes, int], SentOffsets | None] = dict(image.sent_offsets.get(former.name, {}))
+    for sent in change.changes:
+        key = sent.topic_id, sent.partition
+        offsets[key] = _changed(offsets.get(key), sent)
+    return [
+        MirrorRecord(change.name, former.source_cluster_id, change.settings, [], []),
+        *(SentOffsetsRecord(change.name, *key, offsets[key]) for key in offsets if key[0] in image.topics_by_id),
+        RemoveMirrorRecord(former.name),
+    ]
+
+
 def settings_checksum(mirror: Mirror) -> int:
     """Without the secrets, because everybody who may describe the mirror gets it, and could test guesses."""
     return crc32(msgspec.json.encode(sorted(shown(mirror.settings).items())))
@@ -51,4 +71,6 @@ def _changed(known: SentOffsets | None, change: SentChange) -> SentOffsets | Non
         known = msgspec.structs.replace(known, accepted_records=change.accepted_records)
     if known is not None and change.skipped_end_offset is not None:
         known = msgspec.structs.replace(known, skipped_end_offset=change.skipped_end_offset)
+    if known is not None and change.renamed_end_offset is not None:
+        known = msgspec.structs.replace(known, renamed_end_offset=change.renamed_end_offset)
     return known

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 
-from millstream.broker.client.errors import HandshakeRefused, LoginRefused
+from millstream.broker.client.errors import ClientError, HandshakeRefused, LoginRefused
 from millstream.broker.client.registry import RegistryRefused
 from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.operations.mirror_settings import MirrorSettings, matcher
@@ -29,6 +29,10 @@ _REGISTRY_REFUSALS = ("401", "403")
 _BRACKETS = re.compile(r"[(\[\\]")
 
 
+class OtherCluster(ClientError):
+    """The address of an outgoing mirror leads to another cluster than its target."""
+
+
 def is_fault(error: BaseException | None) -> bool:
     """Whether a retry will get the same error: a wrong password or authority, a missing permission, or a rule."""
     if error is None:
@@ -37,7 +41,7 @@ def is_fault(error: BaseException | None) -> bool:
         return str(error.code).startswith(_REGISTRY_REFUSALS)
     if isinstance(error, LoginRefused | KafkaError) and error.code in _REFUSALS:
         return True
-    return isinstance(error, HandshakeRefused) or is_fault(error.__cause__)
+    return isinstance(error, HandshakeRefused | OtherCluster) or is_fault(error.__cause__)
 
 
 def unmatched_patterns(settings: MirrorSettings, topics: Collection[str]) -> list[str]:

@@ -1,8 +1,8 @@
 """What a mirror checks about the other cluster before it copies.
 
 A mirror can be created while that cluster does not answer. It then has no `source_cluster_id`, and the node that runs
-it makes the checks at the first answer. It copies nothing until they pass. An outgoing mirror repeats them when
-another cluster answers at its address, such as a centre that was built again.
+it makes the checks at the first answer. It copies nothing until they pass. An outgoing mirror repeats them when an
+operator has accepted another cluster as its target, such as a centre that was built again.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from millstream.broker.controller.mirrors import Change, SetMirror
+from millstream.broker.extensions.mirrors.outgoing.sent_topics import require_no_rival
 from millstream.broker.extensions.mirrors.sync.registries import (
     check_site_registry,
     require_free_ids,
@@ -19,7 +20,7 @@ from millstream.broker.extensions.mirrors.sync.registries import (
 )
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import Mirror
-from millstream.broker.operations.mirror_settings import NO_REGISTRY, MirrorSettings
+from millstream.broker.operations.mirror_settings import NO_REGISTRY, RENAMED_FROM, MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError
 
 logger = logging.getLogger(__name__)
@@ -45,6 +46,7 @@ async def check_own_registry(services: Services, name: str, settings: MirrorSett
 async def check_other_cluster(services: Services, name: str, settings: MirrorSettings, cluster_id: str) -> None:
     """Raises KafkaError or ClientError if a new mirror must not copy from or to the cluster that has answered."""
     require_other_cluster(services, settings, cluster_id)
+    require_no_rival(services.metadata.image, Mirror(name, cluster_id, settings.texts))
     await require_registry(services, settings)
     await require_registry_choice(services, name, settings, "Add")
     await require_free_ids(services, settings)
@@ -65,8 +67,10 @@ async def adopt_cluster(
     current = services.metadata.image.mirrors.get(mirror.name)
     if current is None or (current.settings, current.source_cluster_id) != (mirror.settings, mirror.source_cluster_id):
         return
+    texts = dict(mirror.settings)
     if former_id := mirror.source_cluster_id:
+        texts.pop(RENAMED_FROM, None)  # the new target has got nothing under those names
         logger.warning(
             "the target of the mirror %s is now cluster %s, instead of %s", mirror.name, cluster_id, former_id
         )
-    await change(SetMirror(mirror.name, cluster_id, dict(mirror.settings), is_new=False))
+    await change(SetMirror(mirror.name, cluster_id, texts, is_new=False))

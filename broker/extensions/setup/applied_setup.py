@@ -101,12 +101,14 @@ class AppliedSetup:
         }
         users = {name: user for name, user in setup.users.items() if ("user", name) in changed}
         acls = {acl: place for acl, place in setup.acls.items() if acl_key(acl) in changed}
+        # A new mirror can take the place of one that has left the file, so the others are listed even without a change.
+        has_new_mirror = any(("mirror", name) in named and name not in image.mirrors for name in setup.mirrors)
         mirrors = {
             name: replace(mirror, settings=self._changed_settings("mirror", name, mirror.settings))
             if name in image.mirrors
             else mirror
             for name, mirror in setup.mirrors.items()
-            if ("mirror", name) in named
+            if ("mirror", name) in named or (has_new_mirror and name in image.mirrors)
         }
         return Setup(topics, groups, self._schema_changes(topics), users, acls, quotas, mirrors)
 

@@ -71,14 +71,16 @@ def why_incomplete(name: str, topic: TopicStatus | None, mirrored: PartitionStat
     return f"{name}: {missing} records are not copied yet" if missing else ""
 
 
-def known_losses(topics: Sequence[TopicStatus]) -> list[str]:
-    """Sentences about records that the source deleted before they were copied, and about tombstones possibly missed."""
-    found = []
+def known_losses(topics: Sequence[TopicStatus], *, may_skip: bool = False) -> list[str]:
+    """Sentences about records that the source deleted before they were copied, and about tombstones possibly missed.
+
+    `may_skip` is for outgoing mirrors, whose losses include the records of `mirrors skip`."""
+    found, cause = [], "skipped, or deleted" if may_skip else "deleted"
     for topic in topics:
         for each in topic.partitions:
             name = f"{topic.name}-{each.partition}"
             if each.lost_records:
-                found.append(f"{name} lacks {each.lost_records} records that were deleted before they were copied.")
+                found.append(f"{name} lacks {each.lost_records} records that were {cause} before they were copied.")
             found += [f"{name}: {event.text}." for event in each.events if event.kind == "tombstones"][:1]
     return found
 

@@ -371,7 +371,7 @@ async def _sync_outgoing(mirrors: Mirrors, name: str, settings: MirrorSettings) 
     skipped, ends = await sync_now(status, settings, mirrors.services)
     skipped += [each for each in status.skipped if each.kind in ("topic", "partition")]
     outcome = Outcome(
-        messages=[*map(Skipped.sentence, skipped), *known_losses(status.topics)],
+        messages=[*map(Skipped.sentence, skipped), *known_losses(status.topics, may_skip=True)],
         refusals=not_sent(status.topics, ends) if status.topics else ["nothing is copied yet"],
         is_partial=any(map(_way_around, skipped)),
     )

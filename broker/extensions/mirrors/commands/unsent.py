@@ -42,7 +42,7 @@ async def accept_loss(mirrors: Mirrors, command: AcceptLoss) -> Outcome:
         if each.unaccepted_records
     ]
     await _store(mirrors, command.name, changes)
-    return Outcome(topics=[topic.name for topic in topics], messages=known_losses(topics))
+    return Outcome(topics=[topic.name for topic in topics], messages=known_losses(topics, may_skip=True))
 
 
 async def _status(mirrors: Mirrors, name: str) -> MirrorStatus:

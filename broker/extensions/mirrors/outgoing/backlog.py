@@ -22,7 +22,7 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.mirrors.asking import ask_status
 from millstream.broker.extensions.mirrors.outgoing.holds import led_offsets
 from millstream.broker.extensions.mirrors.outgoing.progress import Progress
-from millstream.broker.extensions.mirrors.outgoing.topics import sent_topics
+from millstream.broker.extensions.mirrors.outgoing.sent_topics import sent_topics
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.other_nodes import other_nodes
 from millstream.broker.health.findings import Finding, Kind, Severity
@@ -96,7 +96,7 @@ class Backlog:
         """Update `partitions`, with the last answers of the other nodes."""
         services = self._services
         try:
-            topics = sent_topics(self._settings, services.metadata.image)
+            topics = sent_topics(self._settings.texts, services.metadata.image)
         except KafkaError:
             return  # the topic pattern takes too long to match. The mirror's thread reports that
         answers = [*self._of_other_nodes, (yield from led_offsets(services, self._mirror))]
@@ -112,8 +112,7 @@ class Backlog:
 
     def unaccepted_records(self, waiting: Waiting) -> int:
         """How many lost records no operator has accepted."""
-        stored = self.progress.stored(waiting.key)
-        return max(0, waiting.lost_records - (0 if stored is None else stored.accepted_records))
+        return max(0, waiting.lost_records - self.progress.accepted_records(waiting.key))
 
     def findings(self) -> Iterator[Finding]:
         name = self._mirror.name
@@ -187,7 +186,10 @@ class Backlog:
             if (progress := waiting.progress) is None:
                 continue
             stored = self.progress.stored(waiting.key)
-            if stored is None or _essence(stored.progress) != _essence(progress):
+            accepted = min(self.progress.accepted_records(waiting.key), waiting.lost_records)
+            if stored is not None and accepted > stored.accepted_records:
+                changes.append(SentChange(*waiting.key, progress, accepted_records=accepted))
+            elif stored is None or _essence(stored.progress) != _essence(progress):
                 changes.append(SentChange(*waiting.key, progress))
             elif self._has_accepted_too_many(waiting, stored.accepted_records):
                 changes.append(SentChange(*waiting.key, accepted_records=waiting.lost_records))

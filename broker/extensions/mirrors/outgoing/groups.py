@@ -20,7 +20,9 @@ from millstream.broker.client.errors import ClientError, ignoring
 from millstream.broker.client.mirrors import Skipped
 from millstream.broker.event_loop.task_failures import note_failure, note_success
 from millstream.broker.extensions.mirrors.outgoing.offsets import PartitionOffsets, read_current_table
-from millstream.broker.extensions.mirrors.outgoing.topics import empty_copies, sent_topics
+from millstream.broker.extensions.mirrors.outgoing.sent_topics import sent_topics
+from millstream.broker.extensions.mirrors.outgoing.target import Target
+from millstream.broker.extensions.mirrors.outgoing.topics import empty_copies
 from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.sync.acl_rules import name_missing_acls
 from millstream.broker.extensions.mirrors.sync.cluster_differences import name_cluster_differences, name_fewer_replicas
@@ -88,14 +90,15 @@ class GroupRefresher:
     def _refresh(self, table: Mapping[TopicPartition, PartitionOffsets] | None, skip: Skip) -> None:
         settings, services = self._settings, self._services
         try:
-            with closing(own_client(services, CLIENT_ID)) as own, closing(Client(settings.bootstrap)) as target:
+            target = Target(self._name, settings, services.metadata.image)
+            with closing(own_client(services, CLIENT_ID)) as own, closing(target):
                 self._clients = own, target
                 if self._is_stopped:  # `stop` may have missed these clients
                     return
                 if table is None:
                     table = read_current_table(target, self._name, services.metadata.image)
                     table = {one: offsets for one, offsets in table.items() if settings.includes_topic(one[0])}
-                sent = [topic.name for topic in sent_topics(settings, services.metadata.image)]
+                sent = [topic.name for topic in sent_topics(settings.texts, services.metadata.image)]
                 copy_all_but_topics(settings, sent, table, skip, own, target)
         except (ClientError, KafkaError, ProtocolError, OSError) as error:
             skip("groups", "all", str(error))

@@ -18,12 +18,12 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.mirrors.asking import ask_status
 from millstream.broker.extensions.mirrors.incoming.refresh import runner_of
 from millstream.broker.extensions.mirrors.outgoing.disk_use import DiskUse, Held, held_by
+from millstream.broker.extensions.mirrors.outgoing.sent_topics import sending_rule
 from millstream.broker.handler_support import Services
 from millstream.broker.health.findings import Finding
 from millstream.broker.log import PartitionLog
-from millstream.broker.metadata import MetadataImage, Mirror, is_internal
+from millstream.broker.metadata import MetadataImage, Mirror
 from millstream.broker.metadata_log import uuid_text
-from millstream.broker.operations.mirror_settings import topic_matcher
 from millstream.broker.wire.mirror_commands import DescribeMirrors
 from millstream.protocol import KafkaError
 
@@ -132,12 +132,7 @@ def led_offsets(services: Services, mirror: Mirror) -> Steps[MirrorStatus]:
 
 
 def _sends(image: MetadataImage, mirror: Mirror, log: PartitionLog) -> bool:
-    """Like `sent_topics`, for one log. It also works for a mirror whose other settings this node cannot use."""
-    if not mirror.is_outgoing or is_internal(log.topic):
-        return False
-    if (mirrored := image.mirror_topics.get(log.topic_id)) is not None and not mirrored.is_writable:
-        return False
     try:
-        return topic_matcher(mirror.settings)(log.topic)
+        return mirror.is_outgoing and sending_rule(mirror.settings, image)(log.topic, log.topic_id)
     except KafkaError:
         return True  # the pattern takes too long to match, and no record is deleted on a guess

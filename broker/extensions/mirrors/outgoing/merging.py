@@ -26,6 +26,7 @@ from millstream.broker.client.comparing import Log
 from millstream.broker.client.round_producer import RoundProducer, RoundRefused, round_producer
 from millstream.broker.client.sites import SITE_HEADER, SITE_TOPIC, read_site
 from millstream.broker.client.transactional_producer import BatchRefused, TransactionalProducer, WriteTimedOut, Written
+from millstream.broker.extensions.mirrors.outgoing.former_names import FormerNames
 from millstream.broker.extensions.mirrors.outgoing.offsets import Entry
 from millstream.broker.extensions.mirrors.outgoing.records import (
     JOINED_BYTES_MAX,
@@ -39,10 +40,13 @@ from millstream.broker.extensions.mirrors.outgoing.rounds import (
     MustReconnect,
     Rounds,
     SentPartition,
+    transactional_id,
 )
+from millstream.broker.extensions.mirrors.outgoing.sent_topics import require_only_sender
 from millstream.broker.extensions.mirrors.outgoing.session import TABLE_CONFIGS, OutgoingSession, is_led
 from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable, Stretches
-from millstream.broker.extensions.mirrors.outgoing.topics import create_merged_topic, ensure_topic, partition_counts
+from millstream.broker.extensions.mirrors.outgoing.table_topic import ensure_table
+from millstream.broker.extensions.mirrors.outgoing.topics import create_merged_topic, partition_counts
 from millstream.broker.extensions.mirrors.sync.remarks import Skip
 from millstream.broker.metadata import MetadataImage, TopicImage
 from millstream.broker.metadata_log import uuid_text
@@ -53,7 +57,12 @@ from millstream.protocol.partitioner import partition_of
 
 # A site reads its whole table at every start, so small segments let the centre compact it early. The timestamps are
 # the centre's, because the clock of a site can be far off.
-SITE_TABLE_CONFIGS = {**TABLE_CONFIGS, "segment.bytes": "1048576", "message.timestamp.type": "LogAppendTime"}
+SITE_TABLE_CONFIGS = {
+    **TABLE_CONFIGS,
+    "segment.bytes": "1048576",
+    "segment.ms": "600000",
+    "message.timestamp.type": "LogAppendTime",
+}
 # Clones of one disk have one transactional id, so each connection fences the other clone. They wait up to this long
 # before they connect, and so take turns.
 TURN_S_MAX = 10.0
@@ -85,8 +94,7 @@ class MergingSession(OutgoingSession):
             longest_s = min(TURN_S_MAX, self._settings.mirror_failed_retry_max_backoff_ms / 1000)
             self._is_stopped.wait(random.uniform(longest_s / 2, longest_s))
         self._rounds = MergingRounds(self._site, self._image, self._settings, self._lasting, self._own, self._target)
-        if not partition_counts(self._target, [SITE_TOPIC.format(self._name)]):
-            ensure_topic(self._target, SITE_TOPIC.format(self._name), 1, SITE_TABLE_CONFIGS)
+        ensure_table(self._target, SITE_TOPIC.format(self._name), SITE_TABLE_CONFIGS)
         self._site.read_all(self._target)
 
     def _prepare_topics(self, topics: Mapping[str, TopicImage], skip: Skip) -> None:
@@ -94,36 +102,85 @@ class MergingSession(OutgoingSession):
         if self._site.is_outdated and not self._is_stopped.is_set():
             self._rounds.commit_entries([])
         existing = partition_counts(self._target, list(map(self._settings.target_name, topics)))
+        former = FormerNames(self._settings.mirror_renamed_from, self._image().cluster_id, self._target, self._fence)
         for name, topic in topics.items():
             there = self._settings.target_name(name)
             try:
+                self._require_only_sender(topic)
                 self._rounds.partition_counts[there] = existing.get(there) or create_merged_topic(
                     self._own, self._target, name, there
                 )
-                self._resume(topic, skip)
+                self._resume(topic, former, skip)
             except KafkaError as error:
                 self._has_left_out = True
                 self._skip_topic(topic, error, skip)
 
-    def _resume(self, topic: TopicImage, skip: Skip) -> None:
+    def _require_only_sender(self, topic: TopicImage) -> None:
+        """Raises KafkaError, and stops sending the topic, if another mirror merges it into the same centre."""
+        image = self._image()
+        if self._name not in image.mirrors:
+            raise MustReconnect  # it was deleted or renamed, and is about to stop
+        try:
+            require_only_sender(image, image.mirrors[self._name], topic)
+        except KafkaError:
+            for index in range(len(topic.partitions)):
+                self.partitions.pop((topic.name, index), None)
+            raise
+
+    def _fence(self, name: str) -> None:
+        former_id = transactional_id(name, self._image().cluster_id, self._settings)
+        if round_producer(self._target, former_id) is None:
+            TransactionalProducer(self._target, former_id)
+
+    def _resume(self, topic: TopicImage, former: FormerNames, skip: Skip) -> None:
         """Add the topic's partitions that are not being sent yet."""
         for each in topic.partitions:
-            one, key = (topic.name, each.partition), (topic.name, uuid_text(topic.topic_id), each.partition)
+            one = topic.name, each.partition
             if one in self.partitions:
                 continue
             if not is_led(self._image(), one):
                 self._has_left_out = True
                 skip("partition", "{}-{}".format(*one), "it has no leader. It is copied later")
                 continue
-            stretches = Stretches(key, self._site.stretches.get(key, {}))
-            stretches.resume(
-                Log(self._own, one), each.leader_epoch, self._progress.of((topic.topic_id, each.partition))
-            )
+            stretches = self._sent_stretches(topic, each.partition, former)
             self.partitions[one] = SentPartition(stretches, stretches.next_offset, stretches.leader_epoch)
             self._carry_over(one)
             if one in self._former:
                 # The limit is found by halving, and a refused batch can end the connection.
                 self.partitions[one].batch_bytes_max = self._former[one].batch_bytes_max
+
+    def _sent_stretches(self, topic: TopicImage, index: int, former: FormerNames) -> Stretches:
+        """What the centre has of a partition. Raises ClientError or KafkaError."""
+        key, log = (topic.name, uuid_text(topic.topic_id), index), Log(self._own, (topic.name, index))
+        own, stored = self._progress.of((topic.topic_id, index)), self._progress.stored((topic.topic_id, index))
+        known, leader_epoch = self._site.stretches.get(key, {}), topic.partitions[index].leader_epoch
+        stretches = Stretches(key, known)
+        stretches.resume(log, leader_epoch, own)
+        # Up to this offset, the table may lack entries although the centre has the records.
+        unnoted_end_offset = log.end() if self._site.has_expired and not stretches.copied_end_offset else 0
+        renamed_end_offset = 0 if stored is None else stored.renamed_end_offset
+        if (
+            self._settings.mirror_renamed_from
+            and stretches.copied_end_offset < max(1, renamed_end_offset)
+            and log.end()
+        ):
+            inherited = {
+                name: stretch
+                for name, stretch in former.stretches(key).items()
+                if name not in known or known[name].end < stretch.end
+            }
+            if former.hidden and (own is None or max(own.offset, log.start()) < renamed_end_offset):
+                raise former.refusal()
+            if not former.is_complete:
+                unnoted_end_offset = max(unnoted_end_offset, renamed_end_offset)
+            if inherited:
+                # The own table gets the entries, so that the former one is not needed again.
+                self._rounds.commit_entries(Stretches(key, inherited).entries())
+                stretches = Stretches(key, known | inherited)
+                stretches.resume(log, leader_epoch, own)
+        if own is not None and unnoted_end_offset:
+            stretches.resume_without_table(log, own, unnoted_end_offset)
+        return stretches
 
 
 class MergingRounds(Rounds):

@@ -9,12 +9,15 @@ run the mirror for a moment, the transactional id fences the former one.
 | module | contents |
 |---|---|
 | `session.py` | one connection: which partitions it copies, and when it refreshes the rest |
+| `target.py` | the client of the target, which refuses other clusters |
 | `rounds.py` | the transactions with records |
+| `sent_topics.py` | which topics it sends |
 | `topics.py` | topics at the target, their settings, and where a copy begins |
 | `groups.py` | settings and translated offsets of groups, on a second thread |
 | `records.py` | committed records as batches of a producer |
-| `offsets.py` | the table of offsets |
+| `offsets.py`, `table_topic.py` | the table of offsets, and the checks that its topic lasts |
 | `merging.py`, `site_table.py` | what differs if many sites write the same topics |
+| `former_names.py` | what a renamed site has sent before |
 | `reporting.py` | what a site tells its centre about itself |
 | `progress.py`, `backlog.py` | how far it has sent, what waits and what is lost, also without the target |
 | `holds.py`, `disk_use.py` | on every node: unsent records do not expire, and health warns before they fill the disk |
@@ -50,9 +53,11 @@ from millstream.broker.extensions.mirrors.outgoing.merging import MergingSession
 from millstream.broker.extensions.mirrors.outgoing.offsets import read_current_table
 from millstream.broker.extensions.mirrors.outgoing.reporting import Reporter
 from millstream.broker.extensions.mirrors.outgoing.rounds import Lasting, MustReconnect, SentPartition
+from millstream.broker.extensions.mirrors.outgoing.sent_topics import sent_topics
 from millstream.broker.extensions.mirrors.outgoing.session import LEFT_ALONE, OutgoingSession
 from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable
-from millstream.broker.extensions.mirrors.outgoing.topics import copy_topic_settings, sent_topics
+from millstream.broker.extensions.mirrors.outgoing.target import Target
+from millstream.broker.extensions.mirrors.outgoing.topics import copy_topic_settings
 from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.sync.registries import require_no_own_schemas, send_schemas
 from millstream.broker.extensions.mirrors.sync.remarks import adding_to, name_first
@@ -333,7 +338,8 @@ class Outgoing:
             return
 
     def _copy_until_error(self) -> None:
-        own, target = own_client(self._services, CLIENT_ID), Client(self._settings.bootstrap)
+        own = own_client(self._services, CLIENT_ID)
+        target = Target(self._mirror.name, self._settings, self._services.metadata.image)
         self._clients = [own, target]
         begin = partial(MergingSession, self._site) if self._site else partial(OutgoingSession, self._mirror.name)
         self._session = begin(
@@ -351,9 +357,10 @@ class Outgoing:
                 require_no_own_schemas(self._services, self._mirror, own)
                 self._session.run(self._refreshed, self._groups.offer)
 
-    def _may_send_to(self, target: Client) -> bool:
-        """False if the target answers for the first time or was replaced, and the mirror restarts with its id."""
-        cluster_id = target.retry(lambda: target.metadata([])).cluster_id or ""
+    def _may_send_to(self, target: Target) -> bool:
+        """False if the target answers for the first time or was accepted, and the mirror restarts with its id."""
+        target.retry(target.any)
+        cluster_id = target.cluster_id
         require_other_cluster(self._services, self._settings, cluster_id)
         if cluster_id in ("", self._mirror.source_cluster_id):
             return True
@@ -407,12 +414,14 @@ async def sync_now(
     Raises ClientError or KafkaError."""
     skipped: list[Skipped] = []
     name, image = status.name, services.metadata.image
-    partitions = [(topic.name, each.partition) for topic in sent_topics(settings, image) for each in topic.partitions]
+    partitions = [
+        (topic.name, each.partition) for topic in sent_topics(settings.texts, image) for each in topic.partitions
+    ]
     left_alone = {each.name for each in status.skipped if each.why == LEFT_ALONE}
     skip = adding_to(skipped)
 
     def sync() -> dict[TopicPartition, int]:
-        with closing(own_client(services, CLIENT_ID)) as own, closing(Client(settings.bootstrap)) as target:
+        with closing(own_client(services, CLIENT_ID)) as own, closing(Target(name, settings, image)) as target:
             table = {} if settings.mirror_merge else read_current_table(target, name, image)
             # Use the high watermarks, because acknowledged records behind an open transaction must be copied, too.
             ends = end_offsets(own, partitions)

@@ -33,6 +33,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.consumer import FETCH_BYTES, fetch
 from millstream.broker.client.errors import ClientError, TimedOut
+from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.producer import TOO_LARGE
 from millstream.broker.client.round_producer import RoundProducer, RoundRefused
 from millstream.broker.client.sites import SITE_HEADER
@@ -54,6 +55,7 @@ from millstream.broker.extensions.mirrors.outgoing.records import (
     committed_batches,
 )
 from millstream.broker.extensions.mirrors.outgoing.site_table import Stretches
+from millstream.broker.extensions.mirrors.outgoing.table_topic import check_compaction, check_settings
 from millstream.broker.extensions.mirrors.outgoing.topics import has_batch
 from millstream.broker.extensions.mirrors.transfer_sizes import GOAL_S, MirrorMemory, Portion
 from millstream.broker.operations.mirror_settings import MirrorSettings
@@ -107,17 +109,21 @@ class SentPartition:
     checksum: int = -1
     end: int = -1
     high_watermark: int = -1
-    # How many offsets were deleted here before they could be copied. The next entry of the offset table records the
-    # number, and resets it.
+    # How many offsets were skipped, or deleted here before they could be copied. The next entry of the offset table
+    # records the number, and resets it.
     lost: int = 0
+    # How many of them an operator has skipped. `Progress` resets it.
+    skipped: int = 0
     batch_bytes_max: int = BATCH_BYTES_MAX
     # By the monotonic clock: when the target last had everything (None if it never did), and when it last had
     # everything or got records.
     complete_s: float | None = None
     advanced_s: float = field(default_factory=time.monotonic)
     # These are set by `Progress`. An earlier connection has passed the offsets before `settled_offset`, so they are not
-    # lost if they are deleted. Refused records before `skipped_end_offset` are left out.
+    # lost if they are deleted. Refused records before `skipped_end_offset` are left out. `first_offset` is that of
+    # `SentProgress`.
     key: TopicIdPartition = NO_KEY
+    first_offset: int = -1
     settled_offset: int = 0
     skipped_end_offset: int = 0
     # The search for a refused record: before `suspect_end_offset`, a batch has at most `suspect_bytes_max`.
@@ -207,11 +213,13 @@ class Rounds:
         self._name, self._settings, self._own = name, settings, own
         self._lasting, self._refusals, self._portion = lasting, lasting.refusals, lasting.portion
         self._transaction_ms, lasting.transaction_ms = lasting.transaction_ms, TRANSACTION_TIMEOUT_MS
-        # The name of a site comes first, so that an ACL for the prefix also covers its next disk.
-        owner = f"{name}-{cluster_id}" if settings.mirror_merge else f"{cluster_id}-{name}"
-        self._transactional_id, self._target = f"millstream-mirror-{owner}", target
+        self._transactional_id, self._target = transactional_id(name, cluster_id, settings), target
         self._producer = self._new_producer()
         self._table_partition = (settings.table_topic(name), 0)
+        # The table has reached this offset. It only goes back if the target loses records.
+        self._table_end = 0
+        # Whether the target has shown the table's settings. None before the first check.
+        self._shows_table: bool | None = None
         self._form = Form(settings.codec, ((SITE_HEADER, name.encode()),) if settings.mirror_merge else ())
         # The monotonic time until which a few new records wait for more.
         self.linger_until_s = 0.0
@@ -225,6 +233,26 @@ class Rounds:
 
     def _new_producer(self) -> TransactionalProducer | RoundProducer:
         return TransactionalProducer(self._target, self._transactional_id, self._transaction_ms)
+
+    def check_table(self) -> None:
+        """Raises KafkaError if the table can expire, and MustReconnect if the target has lost some of it.
+
+        A mirror without new records would not notice a restore of its target, and let the only copy expire here."""
+        table = self._table_partition
+        end = end_offsets(self._target, [table])[table]
+        if end < self._table_end:
+            logger.warning("the target of the mirror %s has lost records, and gets those that are left", self._name)
+            raise MustReconnect
+        self._table_end = end
+        if isinstance(self._producer, RoundProducer) or self._shows_table is False:
+            return
+        self._shows_table = check_settings(self._target, table[0])
+        if not self._shows_table:
+            try:
+                check_compaction(self._producer, table[0])
+            except KafkaError:
+                self._new_producer()  # which aborts the transaction
+                raise
 
     def commit_entries(self, entries: Sequence[Entry]) -> None:
         """Write `entries` to the offset table at the target, and commit the transaction."""
@@ -245,6 +273,7 @@ class Rounds:
         for batch, written in writes:
             for record in batch.records:
                 record.offset += written.offsets[table]
+                self._table_end = max(self._table_end, record.offset + 1)
         return [record for batch, _ in writes for record in batch.records]
 
     def _require_table(self, written: Written) -> None:
@@ -583,6 +612,8 @@ class Rounds:
         refusal, offset = self._refusals.get(one), unwritten.next_offset - 1
         if refusal is not None and unwritten.count == 1 and refusal.record_offset == offset < sent.skipped_end_offset:
             logger.warning("the mirror %s skips offset %d of %s-%d, which the target refuses", self._name, offset, *one)
+            if offset >= sent.settled_offset:
+                sent.lost, sent.skipped = sent.lost + 1, sent.skipped + 1
             sent.position, sent.leader_epoch = unwritten.next_offset, unwritten.leader_epoch
             sent.suspect_end_offset, sent.suspect_bytes_max = sent.skipped_end_offset, 1
             del self._refusals[one]
@@ -610,6 +641,13 @@ class Rounds:
         took_s = max(aborted_after_s or 0.0, 0.0 if known is None else known.longest_s)
         retry_at_s = time.monotonic() + growing_pause_s(failures, first_s, longest_s)
         self._refusals[partition] = Refusal(str(error), failures, retry_at_s, is_passing, has_aborted, took_s)
+
+
+def transactional_id(name: str, cluster_id: str, settings: MirrorSettings) -> str:
+    """The name of a site comes first, so that an ACL for the prefix also covers its next disk."""
+    return (
+        f"millstream-mirror-{name}-{cluster_id}" if settings.mirror_merge else f"millstream-mirror-{cluster_id}-{name}"
+    )
 
 
 def transaction_timeout_ms(present_ms: int, needed_s: float) -> int:

@@ -20,13 +20,14 @@ from millstream.broker.extensions.mirrors.outgoing.offsets import Entry, Partiti
 from millstream.broker.extensions.mirrors.outgoing.progress import Progress
 from millstream.broker.extensions.mirrors.outgoing.records import Run
 from millstream.broker.extensions.mirrors.outgoing.rounds import NO_KEY, Lasting, Rounds, SentPartition
+from millstream.broker.extensions.mirrors.outgoing.sent_topics import sent_topics
+from millstream.broker.extensions.mirrors.outgoing.table_topic import ensure_table
 from millstream.broker.extensions.mirrors.outgoing.topics import (
     copy_topic_settings,
     find_starts,
     first_settings,
     partition_counts,
     prepare_topic,
-    sent_topics,
 )
 from millstream.broker.extensions.mirrors.sync.registries import send_schemas
 from millstream.broker.extensions.mirrors.sync.remarks import Skip, skipped_by
@@ -36,9 +37,9 @@ from millstream.broker.metadata_log import uuid_text
 from millstream.broker.operations.mirror_settings import PREFIX, MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
-# The settings of the topic with the offset table. Its batches have up to 64 KB, which the target's default might
-# refuse.
-TABLE_CONFIGS = {"cleanup.policy": "compact", "max.message.bytes": "1048588"}
+# The settings of the topic with the offset table, besides its policy. Its batches have up to 64 KB, which the target's
+# default might refuse.
+TABLE_CONFIGS = {"max.message.bytes": "1048588"}
 # How often the metadata of this cluster are checked for new topics and partitions.
 TOPICS_CHECK_S = 1.0
 # How soon the topics are checked again if copying a partition could not begin, or the target lacks a partition.
@@ -140,8 +141,7 @@ class OutgoingSession:
         # Creating `Rounds` fences the mirror's previous producer, so the offset table cannot change after it is read.
         cluster_id = self._image().cluster_id
         self._rounds = Rounds(self._name, cluster_id, self._settings, self._lasting, self._own, self._target)
-        table = TABLE_TOPIC.format(self._name)
-        prepare_topic(self._target, table, 1, partition_counts(self._target, [table]).get(table), TABLE_CONFIGS)
+        ensure_table(self._target, TABLE_TOPIC.format(self._name), TABLE_CONFIGS)
         self._table = read_table(self._target, self._name)
 
     @property
@@ -155,13 +155,16 @@ class OutgoingSession:
         if image.metadata_offset == self._checked_offset or time.monotonic() < self._check_topics_at_s:
             return False
         self._checked_offset, self._check_topics_at_s = image.metadata_offset, time.monotonic() + TOPICS_CHECK_S
-        self._known_topics = {topic.topic_id: len(topic.partitions) for topic in sent_topics(self._settings, image)}
+        self._known_topics = {
+            topic.topic_id: len(topic.partitions) for topic in sent_topics(self._settings.texts, image)
+        }
         return self._known_topics != known
 
     def _find_topics(self, skip: Skip) -> None:
+        self._rounds.check_table()
         image, settings = self._image(), self._settings
         send_schemas(self._name, settings, image, self._own, skip, self._is_stopped.is_set)
-        topics = {topic.name: topic for topic in sent_topics(settings, image)}
+        topics = {topic.name: topic for topic in sent_topics(settings.texts, image)}
         for mirrored in image.mirror_topics.values():
             name = image.topics_by_id[mirrored.topic_id].name if mirrored.topic_id in image.topics_by_id else ""
             if name and name not in topics and not is_internal(name) and settings.includes_topic(name):

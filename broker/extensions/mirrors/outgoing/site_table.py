@@ -93,6 +93,8 @@ class SiteTable:
         self._last: Record | None = None
         self._written: Sender | None = None
         self._written_s = -math.inf
+        # Whether retention has deleted entries, before the topic was compacted.
+        self.has_expired = False
         # Whether the records so far have a sender of this run, and one of this cluster. Senders before those may be
         # former disks. `_successor` is another cluster that has sent after the last earlier run of this one.
         self._has_sent = self._has_sent_earlier = False
@@ -171,7 +173,12 @@ class SiteTable:
         return offset <= (0 if self._last is None else self._last.offset + 2)
 
     def _read(self, log: Log, end: int) -> None:
-        for record in log.records(log.start() if self._last is None else self._last.offset + 1, end):
+        if self._last is None:
+            start = log.start()
+            self.has_expired = start > 0
+        else:
+            start = self._last.offset + 1
+        for record in log.records(start, end):
             self._apply(record)
 
     def _apply(self, record: Record) -> None:
@@ -267,8 +274,38 @@ class Stretches:
                 # The stretch of a clone must not be extended.
                 is_own = len(stretches) == 1 and stretches[name].first < unsent_offset
                 self._open = name if evidence is Evidence.LAST_RECORD or is_own else ""
+        if own is not None and sent_end < own.copied_end_offset <= start and self._has_reached(own):
+            # Nothing is left to compare with a stretch that went on after this disk's image or backup was made.
+            sent_end, self.leader_epoch, self._open = own.copied_end_offset, -1, ""
         self.next_offset = start if sent_end < 0 else sent_end
         self.copied_end_offset = max(0, sent_end)
+
+    def entries(self) -> list[Entry]:
+        """All stretches as entries of the table."""
+        return [
+            (msgspec.json.encode(Key(*self._key, name)), msgspec.json.encode(stretch))
+            for name, stretch in self._known.items()
+        ]
+
+    def _has_reached(self, own: SentProgress) -> bool:
+        """Whether a stretch has the last offset that this cluster knows to have sent."""
+        return any(
+            stretch.first < own.copied_end_offset <= stretch.end and not 0 <= own.leader_epoch < stretch.epoch
+            for stretch in self._known.values()
+        )
+
+    def resume_without_table(self, log: Log, own: SentProgress, end_offset_max: int) -> None:
+        """Resume after what this cluster knows to have sent, because the entries up to that offset are gone or hidden.
+
+        Raises ClientError or KafkaError."""
+        end = min(own.copied_end_offset, end_offset_max, log.end())
+        if own.leader_epoch >= 0:  # after a loss of records here, later epochs have other records at those offsets
+            found_epoch, epoch_end_offset = log.client.retry(
+                partial(epoch_end, log.client, log.partition, own.leader_epoch)
+            )
+            end = min(end, epoch_end_offset) if found_epoch >= 0 else end
+        if end > self.copied_end_offset:
+            self.next_offset, self.copied_end_offset, self.leader_epoch, self._open = end, end, -1, ""
 
     def add(self, batches: Sequence[OutgoingBatch], lost: int) -> list[Entry]:
         """Add written batches, and return the entries to write to the table.

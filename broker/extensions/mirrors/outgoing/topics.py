@@ -26,7 +26,6 @@ from millstream.broker.extensions.mirrors.sync.setting_rules import (
     deletes_more,
     is_own,
 )
-from millstream.broker.metadata import MetadataImage, TopicImage, is_internal
 from millstream.broker.operations.mirror_settings import MirrorSettings
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
@@ -51,16 +50,6 @@ FROM_THE_START = (
 _SETTING_REFUSED = (ErrorCode.INVALID_CONFIG, ErrorCode.POLICY_VIOLATION, ErrorCode.INVALID_REQUEST)
 
 
-def sent_topics(settings: MirrorSettings, image: MetadataImage) -> list[TopicImage]:
-    """The topics that the mirror copies. Copies of other mirrors are not among them until they are promoted."""
-    return [
-        topic
-        for name, topic in image.topics_by_name.items()
-        if not is_internal(name) and settings.includes_topic(name)
-        if (mirrored := image.mirror_topics.get(topic.topic_id)) is None or mirrored.is_writable
-    ]
-
-
 def partition_counts(target: Client, names: Sequence[str]) -> dict[str, int]:
     """How many partitions these topics have at the target. Those that do not exist are left out."""
     response = target.retry(lambda: target.metadata(names))
@@ -80,19 +69,30 @@ def first_settings(configs: Configs, settings: MirrorSettings) -> dict[str, str]
     }
 
 
-def prepare_topic(target: Client, name: str, partitions: int, existing: int | None, configs: Mapping[str, str]) -> None:
+def prepare_topic(
+    target: Client,
+    name: str,
+    partitions: int,
+    existing: int | None,
+    configs: Mapping[str, str],
+    required: Mapping[str, str] | None = None,
+) -> None:
     """Create a topic, or add the partitions that are missing. Returns when all have a leader.
 
-    `existing` is None if the topic does not exist. Settings that the target refuses are left out. Raises ClientError or
-    KafkaError."""
+    `existing` is None if the topic does not exist. Those of `configs` that the target refuses are left out, and the
+    `required` settings never are. Raises ClientError or KafkaError."""
     if existing is None:
-        create = _creator(target, name, partitions)
+        creator = _creator(target, name, partitions)
+
+        def create(some: Mapping[str, str], *, validate_only: bool = False) -> object:
+            return creator(configs={**some, **(required or {})}, validate_only=validate_only)
+
         try:
-            create(configs=configs)
+            create(configs)
         except KafkaError as error:
             if error.code not in _SETTING_REFUSED:
                 raise
-            create(configs=_accepted(configs, lambda some: create(configs=some, validate_only=True)))
+            create(_accepted(configs, partial(create, validate_only=True)))
     elif existing < partitions:
         add_partitions(target, name, partitions)
     else:
@@ -100,12 +100,14 @@ def prepare_topic(target: Client, name: str, partitions: int, existing: int | No
     target.retry(lambda: _require_leaders(target, name, partitions))
 
 
-def ensure_topic(target: Client, name: str, partitions: int, configs: Mapping[str, str]) -> int:
+def ensure_topic(
+    target: Client, name: str, partitions: int, configs: Mapping[str, str], required: Mapping[str, str] | None = None
+) -> int:
     """Create a topic, unless another site is quicker. Returns its number of partitions.
 
     With -1 `partitions`, the target's default applies. Raises ClientError or KafkaError."""
     with ignoring(ErrorCode.TOPIC_ALREADY_EXISTS):
-        prepare_topic(target, name, partitions, None, configs)
+        prepare_topic(target, name, partitions, None, configs, required)
     return target.retry(lambda: _require_leaders(target, name, 1))
 
 
@@ -118,11 +120,7 @@ def create_merged_topic(own: Client, target: Client, name: str, name_there: str)
     if configs is None:
         raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {name} was deleted here")
     policy = {POLICY: configs[POLICY].value or ""}
-    if "compact" in policy[POLICY]:  # `ensure_topic` would leave out a setting that the centre refuses
-        with ignoring(ErrorCode.TOPIC_ALREADY_EXISTS):
-            _creator(target, name_there, -1)(configs=policy)
-        return target.retry(lambda: _require_leaders(target, name_there, 1))
-    return ensure_topic(target, name_there, -1, policy)
+    return ensure_topic(target, name_there, -1, policy, required=policy if "compact" in policy[POLICY] else None)
 
 
 def _creator(target: Client, name: str, partitions: int) -> Callable[..., object]:

@@ -99,7 +99,8 @@ def status(client: Client, name: Name, topics: Topics = ".*", as_json: Json = Fa
     """Show the state of each copied partition, how far it is behind, and what it lacks.
 
     LAG is how many offsets the source is ahead. BEHIND is the time since the copy had everything that the source had.
-    LOST counts records that the source deleted before they were copied. At a centre, the name can be that of a site.
+    LOST counts records that the source deleted before they were copied, and those that you skipped. At a centre, the
+    name can be that of a site.
     """
     from millstream.broker.text.patterns import name_matcher
 

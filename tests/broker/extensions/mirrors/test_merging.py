@@ -298,6 +298,96 @@ def test_site_needs_only_the_acls_of_the_guide(start, site):
     wait_until(lambda: site.findings() == [("mirror_failed", False)])
 
 
+def test_second_mirror_is_refused_only_for_the_same_topic_of_the_same_centre(site, centre, capfd):
+    site.create(TOPIC, "A")
+    site.create("alarms", "B")
+    site.merge(centre, topics_include=f"{TOPIC}|new.*")
+    capfd.readouterr()
+
+    assert site.mirrors("create", "south", "--to", centre.bootstrap, "--merge", "--topics", "read.*") == 1
+    assert "would get each record twice" in capfd.readouterr().err
+    site.merge(centre, "east", topics_include=TOPIC, mirror_topic_prefix="east.")
+    site.merge(centre, "west", topics_include="alarms|.*er")
+    assert site.mirrors("alter", "west", "--set", "topics.include=.*") == 1
+
+    site.create("newer", "C")
+    wait_until(lambda: site.findings() == [("mirror_failed", False)] * 2)
+    assert not partition_counts(centre.client, ["newer"])
+    assert not site.mirrors("delete", "west")
+    wait_until(lambda: partition_counts(centre.client, ["newer"]) and centre.read("newer") == "C")
+
+
+def test_renamed_site_continues_although_its_own_progress_is_behind(site, centre, tmp_path):
+    site.create(TOPIC, "A")
+    site.merge(centre)
+    site.wait_until_sent()
+    centre.stop()
+    site.write(TOPIC, "B")
+    site.copy_disk(tmp_path / "image")
+    centre.start()
+    site.wait_until_sent()
+    centre.stop()
+    site.replace_disk(tmp_path / "image")
+
+    site.merge(centre, "south", mirror_renamed_from="north")
+    centre.start()
+    site.send("C")
+
+    [records] = arrived(centre)
+    assert [(each.value, each.headers[0][1]) for each in records] == [
+        (b"A", b"north"),
+        (b"B", b"north"),
+        (b"C", b"south"),
+    ]
+    assert list(site.services.metadata.image.mirrors) == ["south"]
+
+
+def test_renamed_site_that_may_not_read_its_former_table_waits_only_where_it_had_a_backlog(start, site):
+    settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+    centre = start("secured", settings | {"allow.everyone.if.no.acl.found": "true"})
+    site.create(TOPIC, "A")
+    site.create("alarms", "B")
+    site.merge(centre)
+    wait_until(
+        lambda: (
+            [each.progress.offset for each in site.services.metadata.image.sent_offsets.get("north", {}).values()]
+            == [1, 1]
+        )
+    )
+    acl = ["--topic", "mirror-site.north.internal", "-b", centre.bootstrap]
+    assert not run(["acls", "create", "--allow", "User:other", "--operation", "READ", *acl])
+    site.write("alarms", "C")
+
+    site.merge(centre, "south", mirror_renamed_from="north")
+    site.write(TOPIC, "D")
+
+    wait_until(lambda: "READ for mirror-site.north.internal" in site.status().fault)
+    wait_until(lambda: letters(centre) == "AD")
+    assert centre.read("alarms") == "B"
+    assert not run(["acls", "create", "--allow", "User:ANONYMOUS", "--operation", "READ", *acl])
+    wait_until(lambda: centre.read("alarms") == "BC")
+
+
+def test_site_repeats_nothing_when_its_table_has_expired_before_it_was_compacted(site, centre):
+    table = "mirror-site.north.internal"
+    site.create(TOPIC, "AB")
+    site.merge(centre)
+    wait_until(
+        lambda: any(
+            each.progress.offset for each in site.services.metadata.image.sent_offsets.get("north", {}).values()
+        )
+    )
+    site.stop()
+    alter(centre.bootstrap, "topic", table, "cleanup.policy=delete")
+    centre.delete_before(table, centre.end_offset(table))
+    alter(centre.bootstrap, "topic", table, "cleanup.policy=compact")
+
+    site.start()
+    site.send("C")
+
+    assert letters(centre) == "ABC"
+
+
 def test_two_sites_with_one_name_are_noticed_and_lose_nothing(start, site, centre, capfd):
     twin = start("twin")
     for each, first in ((site, "A"), (twin, "a")):

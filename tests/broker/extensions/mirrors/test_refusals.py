@@ -18,6 +18,7 @@ from support.processes.confluent import create_topic, deliver, producer
 from support.waiting import wait_until
 
 from millstream.broker.client.comparing import Log
+from millstream.broker.client.mirrors import describe_mirror
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.records import delete_records
 from millstream.broker.extensions.mirrors.outgoing.rounds import transaction_timeout_ms
@@ -422,6 +423,50 @@ def test_commit_whose_connection_is_lost_is_followed_by_a_new_epoch(mirror, here
 
     wait_until(lambda: values(other.direct, mirror.name) == numbers(0, 3))
     assert epochs[0] < epochs[1]
+
+
+@pytest.mark.parametrize("policy", ["compact", "delete"])
+def test_table_with_hidden_settings_is_used_only_if_it_is_compacted(policy, here, other, capfd):
+    def hide_table(_, ask):
+        response = ask()
+        for result in response.results:
+            if result.resource_name == table:
+                result.error_code, result.configs = ErrorCode.TOPIC_AUTHORIZATION_FAILED, []
+        return response
+
+    mirror = Commands(f"hidden-{policy}", here, capfd)
+    table = f"mirror-offsets.{mirror.name}.internal"
+    other.changes[ApiKey.DESCRIBE_CONFIGS] = hide_table
+    create_topic(other.direct, table, configs={"cleanup.policy": policy})
+    write(here, mirror.name, numbers(0, 3))
+    mirror.create("--to", other.bootstrap)
+
+    if policy == "compact":
+        wait_until(lambda: values(other.direct, mirror.name) == numbers(0, 3))
+    else:
+        wait_until(lambda: "cleanup.policy=compact" in fault_of(mirror, here))
+        assert values(other.direct, table) == []
+
+
+def test_table_is_not_created_without_its_policy(mirror, here, other):
+    def refuse_compaction(request, ask):
+        [topic] = request.topics
+        if any(each.value == "compact" for each in topic.configs):
+            return CreateTopicsResponse(topics=[CreatableTopicResult(name=topic.name, error_code=44)])
+        return ask()
+
+    other.changes[ApiKey.CREATE_TOPICS] = refuse_compaction
+    write(here, mirror.name, numbers(0, 3))
+    mirror.create("--to", other.bootstrap)
+
+    wait_until(lambda: "refuses the compacted topic" in fault_of(mirror, here))
+    with connected(other.direct) as client:
+        assert not [topic.name for topic in client.topics(None) if mirror.name in topic.name]
+
+
+def fault_of(mirror, here):
+    with connected(here) as client:
+        return describe_mirror(client, mirror.name).fault
 
 
 @pytest.mark.exhaustive

@@ -7,6 +7,7 @@ import shutil
 import pytest
 from support.exhaustive import mostly_exhaustive
 from support.mirrors import QUICK
+from support.mirrors.on_threads import back_up, restore
 from support.thread_node import NOW_MS, ThreadNode, controller_and_brokers
 from support.waiting import wait_until
 
@@ -27,6 +28,7 @@ from millstream.broker.extensions.admin.node_metrics import health_families
 from millstream.broker.extensions.mirrors.commands.commands import unsent_count
 from millstream.broker.metadata import SentOffsets, SentOffsetsRecord, SentProgress
 from millstream.broker.metadata_log import append_as_only_voter
+from millstream.broker.operations.mirror_settings import parse_settings
 from millstream.broker.tools.cli.app import run
 from millstream.broker.wire.mirror_commands import AcceptLoss, AlterMirror, CreateMirror, DeleteMirror, SkipRecords
 from millstream.broker.wire.requests import produce_request
@@ -202,7 +204,10 @@ def test_refused_record_fails_health_until_the_command_of_the_status_skips_it(si
     assert not run([*shlex.split(command), "-b", site.bootstrap])
 
     wait_until(lambda: centre.read(TOPIC) == "ABCDEFG")
-    assert (site.read(TOPIC), findings(site)) == ("ABCDEXFG", [])
+    wait_until(
+        lambda: [each.accepted_records for each in site.services.metadata.image.sent_offsets["up"].values()] == [1]
+    )
+    assert (site.read(TOPIC), numbers(site), findings(site)) == ("ABCDEXFG", [(0, 1)], [])
 
 
 @pytest.mark.exhaustive
@@ -366,18 +371,50 @@ def test_new_records_wait_when_they_get_the_offsets_of_sent_ones_that_were_lost(
     assert site.read(TOPIC).endswith("C")
 
 
-def test_mirror_follows_a_target_that_was_built_again_and_notes_its_id(site, centre, kind):
+def test_other_cluster_at_the_address_gets_nothing_until_the_command_of_the_status_accepts_it(site, centre, kind):
     forward(site, centre)
-    former_id = centre.services.cluster_id
     centre.stop()
     shutil.rmtree(centre.data)
     site.write(TOPIC, "C")
 
     centre.start()
 
-    wait_until(lambda: describe_mirror(site.client, "up").source_cluster_id == centre.services.cluster_id != former_id)
+    fault = wait_until(lambda: describe_mirror(site.client, "up").fault)
+    assert ([each.kind for each in findings(site)], numbers(site)) == (["mirror_failed"], [(1, 0)])
+    assert not centre.services.metadata.image.topics_by_name
+    [command] = re.findall("`millstream (.*)`", fault)
+    assert not run([*shlex.split(command), "-b", site.bootstrap])
     wait_until(lambda: TOPIC in centre.services.metadata.image.topics_by_name and centre.read(TOPIC) == "ABC")
+    assert (describe_mirror(site.client, "up").source_cluster_id, findings(site)) == (centre.services.cluster_id, [])
     assert not send_command(site.client, AlterMirror("up", {"linger.ms": "1"}), Outcome).refusals
+
+
+def test_quiet_mirror_repairs_a_restored_target_and_counts_what_is_gone(site, centre, kind):
+    forward(site, centre)
+    back_up(centre)
+    site.write(TOPIC, "CDE")
+    wait_until(lambda: numbers(site) == [(0, 0)])
+    site.delete_before(TOPIC, 3)
+
+    restore(centre)
+
+    wait_until(lambda: centre.read(TOPIC) == "ABDE")
+    wait_until(lambda: numbers(site) == [(0, 1)])
+
+
+def test_nothing_is_sent_while_the_table_of_progress_expires(site, centre, kind):
+    table = parse_settings({**site.mirror_settings, "bootstrap.servers": centre.bootstrap}).table_topic("up")
+    centre.create(table)
+    site.create(TOPIC, "AB")
+    send_command(
+        site.client, CreateMirror("up", {**site.mirror_settings, "bootstrap.servers": centre.bootstrap}), Outcome
+    )
+
+    fault = wait_until(lambda: describe_mirror(site.client, "up").fault)
+    assert TOPIC not in centre.services.metadata.image.topics_by_name
+    assert not run([*shlex.split(fault.rpartition("millstream ")[2]), "-b", centre.bootstrap])
+
+    wait_until(lambda: TOPIC in centre.services.metadata.image.topics_by_name and centre.read(TOPIC) == "AB")
 
 
 @pytest.mark.exhaustive
