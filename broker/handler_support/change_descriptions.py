@@ -7,7 +7,6 @@ the values of settings appear only after they were accepted, because a misspelle
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping
-from dataclasses import dataclass
 from enum import IntEnum
 from functools import partial
 from operator import attrgetter
@@ -35,8 +34,7 @@ _MECHANISM_NAMES = {number: name for name, number in SCRAM_MECHANISMS.items()}
 _NO_ANSWER = Result("unknown", "NO_ANSWER")
 
 
-@dataclass(frozen=True, slots=True)
-class Exchange:
+class Exchange(msgspec.Struct, frozen=True):
     """A request and its response, which is empty if there is none. `result` is that of the whole request."""
 
     log: ChangeLog
