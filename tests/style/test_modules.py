@@ -42,8 +42,11 @@ def test_every_installed_module_is_imported() -> None:
 
 def test_modules_do_not_import_each_other_in_a_circle() -> None:
     """Imports for type checking count, too."""
+    imports = imports_of_modules(product_files())
+    # As in .importlinter: the package exports `Cluster`, and imports it at first use. Any module may read the version.
+    imports["millstream"].remove("millstream.broker.tools.testing")
     try:
-        TopologicalSorter(imports_of_modules(product_files())).prepare()
+        TopologicalSorter(imports).prepare()
     except CycleError as error:
         pytest.fail("import circle: " + " -> ".join(reversed(error.args[1])))
 
