@@ -1,7 +1,7 @@
 """Files of one journal: naming, creation, reuse and removal.
 
     00000000000000000001.wal      a segment, named after the sequence of its first entry
-    00000000000000000001.spare    a trimmed segment, cut to its frames, for reuse; deleted when the journal opens
+    00000000000000000001.spare    a trimmed segment, cut to its frames or wiped; deleted when the journal opens
     zeros.spare                   a spare segment filled with zeros, possibly incomplete; deleted when the journal opens
     00000000000000000001.wal.tmp  an incomplete new file; deleted when the journal opens
 
@@ -19,7 +19,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import closing, suppress
 
-from millstream.wal.errors import storage_error, syncing
+from millstream.wal.errors import StorageError, storage_error, syncing
 from millstream.wal.filesystem import BLOCK_BYTES, File, Filesystem
 from millstream.wal.linux import drop_cached_pages
 from millstream.wal.segment_file import SegmentFile, SegmentHeader
@@ -241,6 +241,29 @@ class JournalDirectory:
         except OSError as error:
             raise storage_error(error, "remove the trimmed segment", path) from error
 
+    def wipe_segment(self, first_sequence: int, size_bytes: int) -> None:
+        """Remove the oldest segment durably, and make its file the prepared spare by overwriting its frames with zeros.
+
+        The segment must be erased, and its file must have only zeros after `size_bytes`. If it cannot be overwritten,
+        it is deleted."""
+        assert first_sequence < self.erased_below and not self._prepared
+        path, spare_path = self.segment_path(first_sequence), self._spare_path(first_sequence)
+        try:
+            self.filesystem.rename(path, spare_path)
+            self._spares.append(first_sequence)  # no segment takes an erased spare, and the next trim removes it
+            self.filesystem.sync_directory(self.path)  # a file with zeros must not reappear as a segment
+        except OSError as error:
+            raise storage_error(error, "remove the trimmed segment", path) from error
+        spare = ZeroFilledSpare(self.filesystem, spare_path, size_bytes + -size_bytes % BLOCK_BYTES)
+        try:
+            while not spare.step():
+                continue
+        except StorageError:
+            self.remove_erased_spares()
+        else:
+            self._spares.remove(first_sequence)
+            self.add_prepared_spare(spare)
+
     def _keep_spare(self, first_sequence: int, size_bytes: int) -> None:
         """Cut off what is left of earlier uses. No later use may ever reach that far."""
         path = self._spare_path(first_sequence)
@@ -266,14 +289,15 @@ PIECE_BYTES = 256 * 1024
 
 
 class ZeroFilledSpare:
-    """Writes one spare segment. Only one thread may use it."""
+    """Fills the first `size_bytes` of a spare segment with zeros. Only one thread may use it."""
 
-    __slots__ = ("_file", "_filesystem", "_size_bytes", "path")
+    __slots__ = ("_file", "_filesystem", "_position", "_size_bytes", "path")
 
     def __init__(self, filesystem: Filesystem, path: str, size_bytes: int) -> None:
         self.path = path
         self._filesystem = filesystem
         self._size_bytes = size_bytes
+        self._position = 0
         self._file: File | None = None
 
     def step(self) -> bool:
@@ -284,13 +308,14 @@ class ZeroFilledSpare:
         try:
             if self._file is None:
                 self._file = self._filesystem.open(self.path, create=True)
-            written = self._file.size()
-            self._file.write_durably([bytes(min(PIECE_BYTES, self._size_bytes - written))], written)
+            zeros = bytes(min(PIECE_BYTES, self._size_bytes - self._position))
+            self._file.write_durably([zeros], self._position)
+            self._position += len(zeros)
             if (descriptor := self._file.descriptor()) is not None:
                 # Linux caches these writes in large folios, which would make each small commit slower.
                 with suppress(OSError):
                     drop_cached_pages(descriptor)
-            is_complete = self._file.size() >= self._size_bytes
+            is_complete = self._position >= self._size_bytes
             if is_complete:
                 self.close()
         except OSError as error:

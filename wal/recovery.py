@@ -54,6 +54,7 @@ class SealedSegment:
     has_references: bool
     oldest_sequence: int  # see `SegmentFile`
     referenced_bytes: int = 0
+    zero_bytes: int = 0  # see `SegmentFile`
 
 
 @dataclass(slots=True)

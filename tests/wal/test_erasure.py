@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import random
 from contextlib import suppress
+from dataclasses import replace
 
 import pytest
 from simulation import SimulatedCrash, SimulatedFilesystem
@@ -17,8 +18,8 @@ LIMITS = JournalLimits(
 OWNER = b"owner"
 
 
-def opened(disk):
-    journal = Journal.open(disk, "journal", LIMITS)
+def opened(disk, limits=LIMITS):
+    journal = Journal.open(disk, "journal", limits)
     journal.use_salts(b"a secret seed")
     journal.commit()
     return journal
@@ -122,10 +123,68 @@ def test_spare_is_erased_later_when_its_removal_or_reuse_has_failed(operation):
     assert stored(disk, journal.next_sequence) == []
 
 
+def with_zero_filled_segment(segment_bytes=LIMITS.segment_bytes):
+    """Its active segment has three entries, and zeros after them."""
+    journal = opened(disk := SimulatedFilesystem(), replace(LIMITS, segment_bytes=segment_bytes))
+    while not journal.wants_spare:
+        write(journal, 1, 3000)
+    while journal.wants_spare:
+        journal.prepare()
+    write(journal, 3)
+    journal.trim(journal.next_sequence)
+    return disk, journal
+
+
+def test_quiet_journal_wipes_only_its_frames_and_keeps_a_whole_file_for_a_burst():
+    disk, journal = with_zero_filled_segment(segment_bytes=1 << 20)
+    for _ in range(3):
+        disk.trace.clear()
+
+        erase(journal, sequence := journal.next_sequence)
+
+        assert stored(disk, sequence) == []
+        assert sum(operation == "write" and path.endswith(".spare") for operation, path in disk.trace) == 1
+        write(journal, 50, 3000)
+        assert not journal.wants_spare
+        assert disk.size(f"journal/{disk.list('journal')[-1]}") == 1 << 20
+    replayed = Journal.open(disk.power_loss(), "journal", LIMITS).replay()
+    assert [entry.sequence for entry in replayed] == list(range(sequence, journal.next_sequence))
+
+
+@pytest.mark.parametrize("reason", ["mostly frames", "little space"])
+def test_erased_segment_is_deleted_where_wiping_does_not_pay(reason):
+    disk, journal = with_zero_filled_segment()
+    if reason == "mostly frames":
+        write(journal, 16)
+    else:
+        disk.capacity_bytes = 5 * LIMITS.segment_bytes
+
+    erase(journal, journal.next_sequence)
+
+    assert disk.list("journal") == [f"{journal.next_sequence:020}.wal"]
+
+
+@pytest.mark.parametrize("failing", [["rename"], ["sync_directory"], ["write"], ["datasync"], ["write", "remove"]])
+def test_segment_is_erased_although_wiping_it_fails(failing):
+    disk, journal = with_zero_filled_segment()
+    journal.erase_below(sequence := journal.next_sequence)
+    journal.commit()
+    faults = [disk.fail(operation, errno.EIO, path_part="journal", times=-1) for operation in failing]
+    try:
+        journal.trim(sequence)
+    except StorageError:
+        for fault in faults:
+            fault.times = 0
+        journal.trim(sequence)
+
+    assert stored(disk, sequence) == []
+
+
+@pytest.mark.parametrize("begin", [with_spare_and_reused_segment, with_zero_filled_segment])
 @pytest.mark.parametrize("seed", range(4))
-def test_power_cut_at_any_step_of_an_erasure_loses_no_untrimmed_entry(seed):
+def test_power_cut_at_any_step_of_an_erasure_loses_no_untrimmed_entry(seed, begin):
     for step in range(1, 100):
-        disk, journal = with_spare_and_reused_segment()
+        disk, journal = begin()
         first = journal.next_sequence
         disk.crash_at = disk.operations + step
         with suppress(SimulatedCrash):
