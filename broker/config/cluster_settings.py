@@ -103,7 +103,10 @@ class ReplicationSettings:
         update=UpdateMode.CLUSTER_WIDE,
     )
     replica_high_watermark_checkpoint_interval_ms: int = long(
-        5000, "How often the high watermarks are written to disk.", minimum=1
+        5000,
+        "How often the high watermarks are written to disk. With flush=commit, an advance by fewer than 1,000 records "
+        "waits for up to 12 intervals if its partitions have only one replica.",
+        minimum=1,
     )
     replica_selector_class: str | None = string(
         None,

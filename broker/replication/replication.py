@@ -111,7 +111,7 @@ class Replication:
     def start(self, background: BackgroundTasks) -> None:
         background.every(CHECK_INTERVAL_S, "replicas", self._check_partitions)
         interval_s = self._config().replica_high_watermark_checkpoint_interval_ms / 1000
-        background.every(interval_s, "high watermarks", self._checkpoint)
+        background.every(interval_s, "high watermarks", self._checkpoint_if_due)
 
     async def stop(self) -> None:
         """Stop fetching, and write the high watermarks for the last time."""
@@ -257,15 +257,27 @@ class Replication:
 
     async def _checkpoint(self) -> None:
         async with self._checkpoint_lock:
-            await self._write_high_watermarks()
+            await self._write_high_watermarks(await self._current_high_watermarks())
 
-    async def _write_high_watermarks(self) -> None:
+    async def _checkpoint_if_due(self) -> None:
+        async with self._checkpoint_lock:
+            offsets = await self._current_high_watermarks()
+            if self._config().flush != "commit" or not self._high_watermarks.postpone(offsets, self._is_only_replica):
+                await self._write_high_watermarks(offsets)
+
+    def _is_only_replica(self, key: TopicIdPartition) -> bool:
+        assigned = self._partitions.assignment(key)
+        return assigned is not None and len(assigned.replicas) == 1
+
+    async def _current_high_watermarks(self) -> dict[TopicIdPartition, int]:
         partitions = list(self._partitions)
         offsets = {}
         for start in range(0, len(partitions), PARTITIONS_PER_STEP):
             offsets.update(high_watermarks_of(partitions[start : start + PARTITIONS_PER_STEP]))
             await asyncio.sleep(0)
-        offsets = self._partitions.files.high_watermarks(offsets)
+        return self._partitions.files.high_watermarks(offsets)
+
+    async def _write_high_watermarks(self, offsets: dict[TopicIdPartition, int]) -> None:
         if self._high_watermarks.is_written(offsets):
             return
         try:

@@ -20,6 +20,7 @@ from millstream.broker.log.files.checkpoint_format import (
     by_topic_id,
     decode_checkpoint,
     decode_tables,
+    encode_checkpoint,
     encode_tables,
     has_valid_checksum,
     read_by_topic_id,
@@ -140,6 +141,8 @@ class CheckpointFiles:
         self._outdated: set[TopicPartition] = set()
         # Whether a file may differ from the contents in memory, as after a failed write.
         self._unwritten = False
+        # The files whose last write by this process has succeeded.
+        self._durable_names: set[str] = set()
         # The tables of the separate files, if they differed from `logs-checkpoint` at the start.
         self._separate: dict[str, Table] = {}
 
@@ -223,7 +226,17 @@ class CheckpointFiles:
 
     def _write_all(self, disk: Disk) -> None:
         tables = self._tables() | {CREATION_IDS: by_hex_id(self.creation_ids)}
-        disk.write_atomically(f"{self.directory}/{ALL_TABLES}", encode_tables(tables))
+        self._replace(disk, ALL_TABLES, encode_tables(tables))
+
+    def _replace(self, disk: Disk, name: str, data: bytes) -> None:
+        """Durably give a file this content. Most checkpoints change few files, and each write costs two syncs."""
+        path = f"{self.directory}/{name}"
+        with suppress(StorageError):  # the write replaces an unreadable file
+            if name in self._durable_names and disk.read_if_exists(path) == data:
+                return
+        self._durable_names.discard(name)
+        disk.write_atomically(path, data)
+        self._durable_names.add(name)
 
     def set_closed_sizes(self, disk: Disk, sizes: Table) -> None:
         """Record the sizes of the logs at a clean shutdown. Durable after the next sync of the data directory."""
@@ -240,7 +253,7 @@ class CheckpointFiles:
         self.set_closed_sizes(disk, {key: size for key, size in self.closed_sizes.items() if key in offline})
 
     def write(self, disk: Disk) -> None:
-        """Write all files. The caller holds the lock."""
+        """Bring all files up to date. The caller holds the lock."""
         self._unwritten = True
         # Write the creation ids first. Once the journal is trimmed, only they say which directory its remaining entries
         # belong to.
@@ -248,7 +261,7 @@ class CheckpointFiles:
         for name, offsets in self._files():
             # Do not create a file without entries, such as the cleaner's on a node without compacted topics.
             if offsets or disk.exists(f"{self.directory}/{name}"):
-                write_checkpoint(disk, f"{self.directory}/{name}", offsets)
+                self._replace(disk, name, encode_checkpoint(offsets))
         self._write_all(disk)
         self._unwritten = False
         self._outdated.clear()
@@ -398,7 +411,7 @@ class CheckpointFiles:
         try:
             for name, offsets in changes.items():
                 tables[name].update(offsets)
-                write_checkpoint(disk, f"{self.directory}/{name}", tables[name])
+                self._replace(disk, name, encode_checkpoint(tables[name]))
             self._write_all(disk)
         except StorageError:
             # Undo the change in memory. Otherwise a retry would find the value already set, and skip the write.

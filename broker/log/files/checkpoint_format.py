@@ -31,7 +31,7 @@ _TABLE_NAME = re.compile(rb"\[([a-z-]+)\]\n")
 
 
 def write_checkpoint(disk: Disk, path: str, offsets: Mapping[TopicPartition, int]) -> None:
-    disk.write_atomically(path, _encode(offsets))
+    disk.write_atomically(path, encode_checkpoint(offsets))
 
 
 def read_checkpoint(disk: Disk, path: str) -> Table:
@@ -45,7 +45,7 @@ def write_by_topic_id(
     """Write a checkpoint file with topic ids (hex) instead of names.
 
     A topic that is created again does not get the values of its predecessor."""
-    data = _encode(by_hex_id(values))
+    data = encode_checkpoint(by_hex_id(values))
     disk.write_atomically(path, _with_checksum(data) if has_checksum else data)
 
 
@@ -67,7 +67,7 @@ def by_topic_id(table: Table, path: str) -> dict[TopicIdPartition, int]:
 
 
 def encode_tables(tables: Mapping[str, Table]) -> bytes:
-    parts = [f"[{name}]\n".encode() + _encode(table) for name, table in tables.items()]
+    parts = [f"[{name}]\n".encode() + encode_checkpoint(table) for name, table in tables.items()]
     return _with_checksum(b"%d\n" % FORMAT_VERSION + b"".join(parts))
 
 
@@ -93,7 +93,7 @@ def decode_checkpoint(data: bytes, path: str) -> Table:
     return offsets
 
 
-def _encode(offsets: Mapping[TopicPartition, int]) -> bytes:
+def encode_checkpoint(offsets: Mapping[TopicPartition, int]) -> bytes:
     lines = [f"{topic} {partition} {offset}\n" for (topic, partition), offset in offsets.items()]
     return (f"{FORMAT_VERSION}\n{len(offsets)}\n" + "".join(lines)).encode()
 

@@ -270,3 +270,35 @@ def test_log_keeps_its_file_when_it_restarts_at_a_deleted_segment_before_a_check
     node.logs.checkpoint(0)
 
     assert node.log.is_open
+
+
+def replaced_by_checkpoint(node: LogOnDisk) -> set[str]:
+    node.disk.trace.clear()
+    node.logs.checkpoint(0)
+    names = {path.rpartition("/")[2].removesuffix(".tmp") for action, path in node.disk.trace if action == "rename"}
+    return names - {"leader-epoch-checkpoint"}
+
+
+def test_checkpoint_replaces_only_the_files_that_change() -> None:
+    node, logs = three_logs()
+    node.logs.checkpoint(0)
+    assert replaced_by_checkpoint(node) == set()
+
+    append(logs[0], b"b")
+
+    replaced = replaced_by_checkpoint(node)
+    assert "recovery-point-offset-checkpoint" in replaced and "log-start-offset-checkpoint" not in replaced
+
+
+def test_checkpoint_replaces_an_unchanged_file_that_is_damaged_or_may_not_be_durable() -> None:
+    node, logs = three_logs()
+    node.logs.checkpoint(0)
+    node.disk.damage(f"{node.logs.data_directory}/logs-checkpoint", 3, b"?")
+    assert replaced_by_checkpoint(node) == {"logs-checkpoint"}
+
+    fault = node.disk.fail("sync_directory", errno.EMFILE, times=-1)
+    node.disk.remove(f"{node.logs.data_directory}/logs-checkpoint")
+    node.logs.name_directories([(TOPIC_ID, logs[0].partition)])
+    fault.times = 0
+
+    assert replaced_by_checkpoint(node) == {"logs-checkpoint"}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from support.log import batch
 from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
 
@@ -35,3 +36,30 @@ def test_high_watermarks_are_unknown_when_the_file_has_topic_names() -> None:
     on_disk = LogOnDisk()
     write_checkpoint(on_disk.logs.disk, f"{DIRECTORY}/{HIGH_WATERMARKS}", {(TOPIC, 0): 3})
     assert HighWatermarkCheckpoint(on_disk.disk, DIRECTORY).read() == {}
+
+
+@pytest.mark.parametrize(
+    ("flush", "isr", "record_count", "waits"),
+    [("commit", [1], 1, True), ("commit", [1], 1000, False), ("commit", [1, 2], 1, False), ("os", [1], 1, False)],
+)
+def test_only_a_small_advance_of_an_only_synced_replica_waits(scripted_node, flush, isr, record_count, waits):
+    def commit(count):
+        orders.produce(batch(*[b"a"] * count))
+        if 2 in isr:
+            orders.follower(2, len(orders.stored()))
+        node.run(0.25)
+
+    def checkpointed():
+        return sum(HighWatermarkCheckpoint(node.disk, "data").read().values())
+
+    node = scripted_node({"flush": flush, "replica.high.watermark.checkpoint.interval.ms": "100"})
+    orders = node.create("orders", replicas=isr, isr=isr)
+    node.run(0.25)
+    commit(1)
+    assert checkpointed() == 1
+
+    commit(record_count)
+
+    assert checkpointed() == (1 if waits else 1 + record_count)
+    node.run(1.1)
+    assert checkpointed() == 1 + record_count
