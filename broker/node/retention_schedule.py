@@ -28,9 +28,10 @@ from zlib import crc32
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.log import LogManager, PartitionLog, earliest_begin_ms
-from millstream.broker.log.log_config import LONG_MAX, ROLL_AGE_MS_MIN, SEGMENTS_PER_RETENTION
+from millstream.broker.log.log_config import LONG_MAX
 from millstream.broker.partition import Partition, PartitionTable
 from millstream.broker.platform.clock import ExpiryClock
+from millstream.broker.wire.segment_expiry import ROLL_AGE_MS_MIN, SEGMENTS_PER_RETENTION
 from millstream.protocol import TopicIdPartition
 
 # An operator who sets `log.retention.check.interval.ms` this high has suspended retention, and gets no early checks.

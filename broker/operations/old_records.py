@@ -25,6 +25,7 @@ from millstream.broker.client.producer import BATCH_BYTES_MAX
 from millstream.broker.client.record_ages import waiting_records
 from millstream.broker.operations.partitioners import Partitioner
 from millstream.broker.operations.retention import DEFAULT_RETENTION_MS, POLICY, RETENTION, Limits, limit_of
+from millstream.broker.wire.segment_expiry import roll_bytes_of
 from millstream.protocol import KafkaError
 
 T = TypeVar("T")
@@ -178,7 +179,9 @@ class RetentionCheck:
 
     @cached_property
     def _segment_bytes(self) -> float:
-        return min(self._limit("segment.bytes"), max(BATCH_BYTES_MAX, Limits.of(self._settings).size_bytes / 4))
+        is_tiered = (self._settings.get("remote.storage.enable") or "").strip().lower() == "true"
+        local_bytes = self._limit("local.retention.bytes") if is_tiered else math.inf
+        return roll_bytes_of(self._limit("segment.bytes"), Limits.of(self._settings).size_bytes, local_bytes)
 
     def _limit(self, name: str) -> float:
         return limit_of(self._settings.get(name))

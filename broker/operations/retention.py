@@ -1,4 +1,4 @@
-"""What retention deletes, by the rule of the brokers in `log/cleaning/retention.py`, with or without tiered storage.
+"""What retention deletes, by the rule of the brokers in `wire/segment_expiry.py`, with or without tiered storage.
 
 It deletes whole segments, from the oldest one until one must stay. A segment is as old as its newest record. Its age
 comes from timestamps, and not from the arrival of records. So retention can delete a copy within minutes.
@@ -15,6 +15,7 @@ from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import segment_reports
 from millstream.broker.text.topic_names import name_some
+from millstream.broker.wire.segment_expiry import count_expired
 from millstream.broker.wire.segment_reports import SegmentReport
 from millstream.protocol import KafkaError
 
@@ -47,13 +48,16 @@ def limit_of(text: str | None) -> float:
 
 def kept_offset(report: SegmentReport, limits: Limits, in_ms: float = 0) -> int:
     """The first offset that retention leaves in a partition, `in_ms` from now and without further writes."""
-    kept, excess_bytes = report.start_offset, sum(each.size_bytes for each in report.segments) - limits.size_bytes
-    for each in report.segments:
-        is_sent = report.unsent_offset is None or each.end_offset <= report.unsent_offset
-        if not ((is_sent and limits.expires(each.age_ms + in_ms)) or excess_bytes >= each.size_bytes):
-            break
-        kept, excess_bytes = max(kept, each.end_offset), excess_bytes - each.size_bytes
-    return kept
+    segments = report.segments
+    count = count_expired(
+        ((segment.end_offset, segment.size_bytes) for segment in segments),
+        lambda index: segments[index].age_ms + in_ms,
+        retention_ms=limits.age_ms,
+        excess_bytes=sum(segment.size_bytes for segment in segments) - limits.size_bytes,
+        aged_end_offset=report.unsent_offset,
+        start_offset=report.start_offset,
+    )
+    return max(report.start_offset, segments[count - 1].end_offset) if count else report.start_offset
 
 
 def stored_records_warning(client: Client, topics: Sequence[str]) -> str:

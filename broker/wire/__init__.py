@@ -1,4 +1,4 @@
-"""What a node and the client share beyond `protocol`: Millstream's own JSON in requests, and builders of requests.
+"""What a node and the client share beyond `protocol`: our own JSON in requests, builders of requests, and retention.
 
 Commands use these modules without loading the broker, so import each one by itself.
 """

@@ -29,6 +29,7 @@ from millstream.broker.log import PartitionLog, SegmentSource, awaited, dated_se
 from millstream.broker.metadata import RemoteChange, RemoteLog, RemoteSegment
 from millstream.broker.partition import Partition, WholeLog
 from millstream.broker.platform.clock import Dated, ExpiryClock
+from millstream.broker.wire.segment_expiry import count_expired
 from millstream.wal import CorruptionError
 
 logger = logging.getLogger(__name__)
@@ -201,21 +202,22 @@ def expired_remote_segments(
     config = log.config
     if not config.delete:
         return ()
-    excess_bytes = 0
-    if config.retention_bytes >= 0:
-        excess_bytes = _size_bytes(log, remote_log) - config.retention_bytes
-    count = 0
-    for segment in remote_log.segments:
+
+    def age_ms(index: int) -> int:
+        local = (segment for segment in log.segments if segment.base_offset >= remote_log.end_offset)
         later = chain(
-            (each.age_timestamp for each in islice(remote_log.segments, count + 1, None)),
-            (each.age_timestamp for each in log.segments if each.base_offset >= remote_log.end_offset),
+            (segment.age_timestamp for segment in islice(remote_log.segments, index + 1, None)),
+            (segment.age_timestamp for segment in local),
         )
-        may_age = unsent_offset is None or segment.end_offset <= unsent_offset
-        is_too_old = may_age and 0 <= config.retention_ms < now_ms - dated_segment(segment.age_timestamp, later, dated)
-        if not is_too_old and not excess_bytes >= segment.size_bytes > 0:
-            break
-        excess_bytes -= segment.size_bytes
-        count += 1
+        return now_ms - dated_segment(remote_log.segments[index].age_timestamp, later, dated)
+
+    count = count_expired(
+        ((segment.end_offset, segment.size_bytes) for segment in remote_log.segments),
+        age_ms,
+        retention_ms=config.retention_ms,
+        excess_bytes=_size_bytes(log, remote_log) - config.retention_bytes if config.retention_bytes >= 0 else 0,
+        aged_end_offset=unsent_offset,
+    )
     return remote_log.segments[:count]
 
 

@@ -1,4 +1,4 @@
-"""Retention: which old segments can be deleted, by Kafka's rules.
+"""Retention: which local segments can be deleted, by Kafka's rules in `wire/segment_expiry.py`.
 
 A segment is deleted if it is too old, if the log is too large, or if it ends before the log start offset. Deletion
 starts with the oldest segment and stops at the high watermark. The age of a segment is that of its newest record, or
@@ -20,8 +20,10 @@ check. The files are then renamed to `.deleted`, and a worker thread removes the
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import math
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 
 from millstream.broker.log.files.own_files import METADATA_FILE
@@ -29,6 +31,7 @@ from millstream.broker.log.log_config import LONG_MAX, LogConfig
 from millstream.broker.log.replica.partition_log import PartitionLog
 from millstream.broker.log.segments.segment import Segment
 from millstream.broker.platform.clock import Dated, as_written
+from millstream.broker.wire.segment_expiry import count_expired
 from millstream.wal import StorageError
 
 # Compaction merges only segments whose newest records are within the same such part of `roll_age_ms`.
@@ -129,33 +132,50 @@ def _expired(
     """Returns how many of the oldest segments can be deleted, and the next one if only its age is not confirmed.
 
     This may include the active one. Only records before `old_end_offset` are deleted for their age."""
-    segments, config = log.segments, log.config
-    has_pending = log.log_end_offset > log.written_end_offset
-    retention_ms, retention_bytes = config.retention_ms, config.retention_bytes
-    has_limits = config.delete
-    if remote_end_offset is not None:
-        retention_ms, retention_bytes = config.effective_local_retention_ms, config.effective_local_retention_bytes
+    segments = log.segments
+    retention_ms, retention_bytes = _local_limits(log.config, is_uploaded=remote_end_offset is not None)
+    # The age of records that are deleted or uploaded needs no proof.
+    dispensable_end_offset = max(log.log_start_offset, remote_end_offset or 0)
+    end_offset = high_watermark if remote_end_offset is None else min(high_watermark, dispensable_end_offset)
+
+    def age_ms(index: int) -> float:
+        later = (segment.age_timestamp for segment in islice(segments, index + 1, None))
+        return now_ms - dated_segment(segments[index].age_timestamp, later, dated)
+
+    def proven_age_ms(index: int) -> float:
+        apparent_ms = age_ms(index)  # first, because reading it can confirm it
+        is_proven = segments[index].is_age_confirmed or log.segment_end_offset(index) <= dispensable_end_offset
+        return apparent_ms if is_proven else -math.inf
+
+    count = partial(
+        count_expired,
+        retention_ms=retention_ms,
+        excess_bytes=log.size_bytes - retention_bytes if retention_bytes >= 0 else 0,
+        aged_end_offset=old_end_offset,
+        start_offset=log.log_start_offset,
+    )
+    expired = count(_deletable(log, end_offset), proven_age_ms)
+    if expired == len(segments) or segments[expired].is_age_confirmed:
+        return expired, None
+    next_looks_expired = count(islice(_deletable(log, end_offset), expired + 1), age_ms) > expired
+    return expired, segments[expired] if next_looks_expired else None
+
+
+def _local_limits(config: LogConfig, *, is_uploaded: bool) -> tuple[int, int]:
+    """The time and the size that this disk keeps. -1: no limit."""
+    if is_uploaded:
         # As in Kafka, local retention applies even if cleanup.policy is empty and remote segments never expire.
-        has_limits = True
-    excess_bytes = 0
-    if has_limits and retention_bytes >= 0:
-        excess_bytes = sum([segment.size_bytes for segment in segments]) - retention_bytes
-    expired = 0
-    for index, segment in enumerate(segments):
-        is_active = index == len(segments) - 1
-        end_offset = log.written_end_offset if is_active else segments[index + 1].base_offset
+        return config.effective_local_retention_ms, config.effective_local_retention_bytes
+    return (config.retention_ms, config.retention_bytes) if config.delete else (-1, -1)
+
+
+def _deletable(log: PartitionLog, end_offset: int) -> Iterator[tuple[int, int]]:
+    """Yields the end offset and the size of each segment that has no record from `end_offset` on."""
+    has_pending = log.log_end_offset > log.written_end_offset
+    for index, segment in enumerate(log.segments):
+        if log.segment_end_offset(index) > end_offset:
+            return
         # Pending batches will be written to the active segment, so it must not be deleted before.
-        if end_offset > high_watermark or (is_active and (has_pending or not segment.size_bytes)):
-            break
-        is_kept = remote_end_offset is not None and end_offset > remote_end_offset
-        may_age = not is_kept and has_limits and retention_ms >= 0 and end_offset <= old_end_offset
-        later = (each.age_timestamp for each in islice(segments, index + 1, None))
-        too_old = may_age and retention_ms < now_ms - dated_segment(segment.age_timestamp, later, dated)
-        too_much = not is_kept and excess_bytes >= segment.size_bytes > 0
-        before_start = end_offset <= log.log_start_offset
-        is_proven = segment.is_age_confirmed or end_offset <= max(log.log_start_offset, remote_end_offset or 0)
-        if not ((too_old and is_proven) or too_much or before_start):
-            return expired, segment if too_old else None
-        excess_bytes -= segment.size_bytes
-        expired += 1
-    return expired, None
+        if segment is log.active and (has_pending or not segment.size_bytes):
+            return
+        yield log.segment_end_offset(index), segment.size_bytes

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 import pytest
 from simulation import SimulatedFilesystem
 from support.log import batch, keyed_batch, records_of
@@ -10,6 +12,7 @@ from support.log.logs import LogOnDisk
 
 from millstream.broker.log import LogConfig, remove_paths
 from millstream.broker.log.cleaning.retention import apply_retention
+from millstream.broker.wire.segment_expiry import count_expired
 from millstream.protocol.errors import KafkaError
 
 
@@ -222,3 +225,22 @@ def test_older_and_deleted_segments_keep_no_file_open() -> None:
     apply_retention(log, NOW_MS + 5000, 12)
 
     assert set(log.disk._files) == {log.active.log_path}
+
+
+@pytest.mark.parametrize(
+    ("rule", "count"),
+    [
+        ({}, 0),
+        ({"retention_ms": math.inf}, 0),
+        ({"retention_ms": 100}, 1),
+        ({"retention_ms": 99}, 3),
+        ({"retention_ms": 0, "aged_end_offset": 29}, 2),
+        ({"excess_bytes": 1999}, 1),
+        ({"excess_bytes": 2000, "aged_end_offset": 0}, 2),
+        ({"excess_bytes": 2000, "retention_ms": 100}, 3),
+        ({"start_offset": 29}, 2),
+    ],
+)
+def test_segments_expire_in_order_by_age_size_or_start_offset(rule, count) -> None:
+    segments, ages_ms = [(10, 1000), (20, 1000), (30, 1000)], [300, 100, 200]
+    assert count_expired(segments, ages_ms.__getitem__, **{"retention_ms": -1, "excess_bytes": 0} | rule) == count

@@ -4,6 +4,7 @@ import json
 import math
 import random
 import sys
+from contextlib import nullcontext
 from pathlib import Path
 from urllib.error import HTTPError
 
@@ -185,6 +186,21 @@ def test_stream_is_refused_at_once_if_no_later_record_can_keep_its_segment():
         next(RetentionCheck(WEEK, 1).passed(blocks))
 
     assert next(blocks)
+
+
+@pytest.mark.parametrize(
+    ("limit", "old_mib", "is_kept"),
+    [
+        ({"retention.bytes": str(8 << 20)}, 1, True),
+        ({"retention.bytes": str(8 << 20)}, 3, False),
+        ({"remote.storage.enable": "true", "local.retention.bytes": "1"}, 3, True),
+        ({"remote.storage.enable": "true", "local.retention.bytes": "1"}, 65, False),
+    ],
+)
+def test_old_records_must_fit_into_a_segment_as_the_broker_ends_it(limit, old_mib, is_kept):
+    passed = RetentionCheck(WEEK | limit, 1).passed([block(9, bytes(old_mib << 20)), block(5)])
+    with nullcontext() if is_kept else pytest.raises(TooOld):
+        assert len(list(passed)) == 2
 
 
 def test_stream_is_held_back_only_up_to_a_limit():
