@@ -95,8 +95,7 @@ def plan_moves(
     if left_out:
         notes.append(
             f"The plan leaves out {_names(left_out)}, because nothing can be copied from a partition without a leader. "
-            "Start the nodes that have the records, and plan again. If those are gone for ever, delete the topic, or "
-            "give the partitions new, empty replicas with `millstream partitions move` and an unclean election."
+            "Start the nodes that have the records, and plan again."
         )
     is_limited = bytes_per_second and any(move.added for move in planned)
     return MovePlan(
