@@ -37,9 +37,10 @@ class LevelChange(Plan):
             check(response.error_code, response.error_message, about="no level was changed")
 
 
-def plan_levels(client: Client, levels: Mapping[str, int], upgrade_type: int) -> LevelChange:
+def plan_levels(client: Client, levels: Mapping[str, int], *, is_upgrade: bool) -> LevelChange:
     """Has the change validated."""
-    is_final = upgrade_type == UPGRADE and METADATA_VERSION in levels
+    upgrade_type = UPGRADE if is_upgrade else SAFE_DOWNGRADE
+    is_final = is_upgrade and METADATA_VERSION in levels
     losses = ["A release that lacks this level cannot start afterwards."] if is_final else []
     plan = LevelChange(title="Change the feature levels", losses=losses, levels=levels, upgrade_type=upgrade_type)
     plan.validate(client)

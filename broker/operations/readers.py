@@ -114,8 +114,9 @@ def losing_groups(
 def _listed_groups(client: Client, notes: list[str]) -> list[tuple[int, ListedGroup]]:
     """Each group with its coordinator. A broker that fails is not asked again."""
     groups = []
-    metadata = client.retry(lambda: client.metadata([CONSUMER_OFFSETS]))
-    if any(partition.leader_id < 0 for partition in partitions_in(metadata.topics).values()):
+    metadata = client.retry(lambda: client.metadata(None))  # asking for a hidden topic would be logged as a denial
+    offsets_topic = [topic for topic in metadata.topics if topic.name == CONSUMER_OFFSETS]
+    if any(partition.leader_id < 0 for partition in partitions_in(offsets_topic).values()):
         notes.append("Some groups are unknown, because they have no coordinator.")
     for node_id in sorted(broker.node_id for broker in metadata.brokers):
         try:

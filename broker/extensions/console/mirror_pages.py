@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -20,7 +20,12 @@ from millstream.broker.client.mirrors import (
     Totals,
 )
 from millstream.broker.client.sites import SITE_TOPICS, Site, SiteReport, SiteState, list_sites
-from millstream.broker.extensions.console.confirmation import Effect, confirm, is_from_page, preview_page, require_name
+from millstream.broker.extensions.console.confirmation import (
+    effect_of,
+    is_from_page,
+    obtain_consent,
+    preview_page,
+)
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.parameters import one_of
@@ -46,6 +51,7 @@ from millstream.broker.extensions.console.rendering.layout import (
 from millstream.broker.extensions.console.rendering.times import time_element
 from millstream.broker.metadata.mirrors import MirrorState
 from millstream.broker.network.http import HttpError
+from millstream.broker.operations.mirrors import FINAL, MirrorChange, change_of
 from millstream.broker.security import DESCRIBE_CLUSTER
 from millstream.broker.text.printing import count_text
 from millstream.broker.wire.mirror_commands import ChangeTopics, Command, DescribeMirrors
@@ -57,12 +63,6 @@ ACTIONS = {
     "promote": "Promote: stop copying, and let clients write here",
     "failover": "Fail over: promote without the source",
     "recover": "Recover failed partitions",
-}
-# The actions that cannot be undone and so need a confirmation, each with the warning that the preview shows.
-FINAL = {
-    "promote": "Copying ends: these topics become ordinary ones.",
-    "failover": "Copying ends, also if the source has more records: these topics become ordinary ones.",
-    "recover": "The copies lose all records that the source does not have.",
 }
 ROWS_MAX = 200
 # Shown in place of the lag of a promoted topic.
@@ -136,14 +136,15 @@ async def plan_change(visitor: Visitor, name: str, parameters: Mapping[str, str]
 
 
 async def change_mirror(visitor: Visitor, name: str, form: Mapping[str, str]) -> None:
-    if form.get("action") in FINAL:
-        if is_from_page(form):
-            plan = await plan_change(visitor, name, form)
-            if plan.refusals:
-                raise HttpError(HTTPStatus.BAD_REQUEST, " ".join(plan.refusals))
-            confirm(form, _effect(plan))
-        require_name(form, name)
-    outcome = await _send(visitor, _change(name, form, dry_run=False), Outcome)
+    command = _change(name, form, dry_run=False)
+    if command.action in FINAL and is_from_page(form):
+        preview = await plan_change(visitor, name, form)
+        if preview.refusals:
+            raise HttpError(HTTPStatus.BAD_REQUEST, " ".join(preview.refusals))
+        obtain_consent(form, _planned(preview), **_appearance(preview))
+    else:
+        obtain_consent(form, MirrorChange(command=command), command.action.capitalize())
+    outcome = await _send(visitor, command, Outcome)
     if outcome.refusals:
         raise HttpError(HTTPStatus.BAD_REQUEST, " ".join(outcome.refusals))
 
@@ -361,21 +362,23 @@ def _change_form(mirror: MirrorStatus) -> Html:
 def plan_page(plan: MirrorPlan) -> Html:
     back = address("mirrors", plan.mirror)
     target = back if plan.concerned and not plan.refusals else None
-    return preview_page(_effect(plan), target, {"action": plan.action, "topics": plan.topics}, back)
+    effect = effect_of(_planned(plan), **_appearance(plan))
+    return preview_page(effect, target, {"action": plan.action, "topics": plan.topics}, back)
 
 
-def _effect(plan: MirrorPlan) -> Effect:
+def _planned(plan: MirrorPlan) -> MirrorChange:
+    preview = Outcome([] if plan.refusals else plan.concerned, plan.messages)
+    return change_of(ChangeTopics(plan.mirror, plan.action, plan.topics), preview)
+
+
+def _appearance(plan: MirrorPlan) -> dict[str, Any]:
     concerned = f"This concerns {count_text(len(plan.concerned), 'topic')}:" if plan.concerned else "No topic matches."
-    return Effect(
-        title=f"{plan.action.capitalize()} is not possible now" if plan.refusals else ACTIONS[plan.action],
-        button=plan.action.capitalize(),
-        losses=[FINAL[plan.action]] if plan.action in FINAL and not plan.refusals else [],
+    topics = element("ul", *[element("li", topic) for topic in plan.concerned[:ROWS_MAX]])
+    return {
+        "title": f"{plan.action.capitalize()} is not possible now" if plan.refusals else ACTIONS[plan.action],
+        "button": plan.action.capitalize(),
         # The messages have numbers that move. A further message is a further loss.
-        basis=[plan.concerned, len(plan.messages)],
-        counts=plan.messages,
-        notes=plan.refusals,
-        details=join(
-            element("p", concerned), element("ul", *[element("li", each) for each in plan.concerned[:ROWS_MAX]])
-        ),
-        name=plan.mirror if plan.action in FINAL else "",
-    )
+        "basis": [plan.concerned, len(plan.messages)],
+        "notes": plan.refusals,
+        "details": join(element("p", concerned), topics),
+    }

@@ -34,6 +34,7 @@ NamedPartitions = Annotated[
 TOPIC_OPTION = typer.Option(
     "--topic", "-t", metavar="TOPIC[:PARTITION,...]", help="Topic, or some of its partitions. Can be repeated."
 )
+DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would happen.")]
 Yes = Annotated[bool, typer.Option("--yes", help="Do not ask for a confirmation.")]
 Throttle = Annotated[
     int | None,

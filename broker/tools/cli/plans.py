@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import sys
 from itertools import chain
-from typing import Annotated
-
-import typer
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.operations.plan import Consent, Plan, Report
@@ -14,7 +11,6 @@ from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
 from millstream.broker.tools.cli.options import confirm
 from millstream.broker.tools.cli.output import say, show_json, warn
 
-DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would happen.")]
 REPORT = Report(say=say, warn=warn)
 
 

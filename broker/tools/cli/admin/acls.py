@@ -22,10 +22,9 @@ from millstream.broker.operations.access import AccessChange
 from millstream.broker.security import CLUSTER_NAME, AclEffect, AclFilter, Operation, PatternType, Resource, word_of
 from millstream.broker.tools.cli.admin.access_changes import AS_WRITTEN, AsWritten, Lockout, change_access
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
-from millstream.broker.tools.cli.options import Json, with_options
+from millstream.broker.tools.cli.options import DryRun, Json, with_options
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say_no_effect, show_result, show_rows
-from millstream.broker.tools.cli.plans import DryRun
 from millstream.protocol.messages.acls import ANY, MATCH
 
 app = typer.Typer(

@@ -21,10 +21,10 @@ from millstream.broker.client.configs import (
 )
 from millstream.broker.tools.cli.kafka_tools import configs_output
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool
-from millstream.broker.tools.cli.options import Json, Yes, parse_lists, parse_settings
+from millstream.broker.tools.cli.options import DryRun, Json, Yes, parse_lists, parse_settings
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say, show_result, show_rows
-from millstream.broker.tools.cli.plans import REPORT, DryRun, obtain_consent, show_dry_run
+from millstream.broker.tools.cli.plans import REPORT, obtain_consent, show_dry_run
 from millstream.protocol.config_numbers import ResourceType
 
 app = typer.Typer(

@@ -13,11 +13,9 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.releases import features_of, known_releases
 from millstream.broker.health.upgrade import nodes_behind, nodes_of_older_releases, run_older_release
 from millstream.broker.metadata import METADATA_VERSION, NEWEST_LEVEL
-from millstream.broker.operations.features import SAFE_DOWNGRADE, UPGRADE, plan_levels
 from millstream.broker.tools.cli.options import Json, parse_settings
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import say, show_json, show_rows
-from millstream.broker.tools.cli.plans import REPORT, obtain_consent
 from millstream.protocol.messages.api_versions import ApiVersionsResponse
 
 app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="Show and change the feature levels of a cluster.")
@@ -80,7 +78,7 @@ def upgrade(
     newest = {name: one.newest for name, one in found.items() if one.newest > one.level}
     older = "" if wanted else _older_nodes(client, responses)
     if newest or as_json or not older:
-        _change(client, found, wanted or newest, UPGRADE, execute=execute, as_json=as_json)
+        _change(client, found, wanted or newest, is_upgrade=True, execute=execute, as_json=as_json)
     if older:
         raise ClientError(f"the upgrade is not finished: {older}. Upgrade all nodes, and run this command again")
 
@@ -99,7 +97,7 @@ def downgrade(
       millstream features downgrade transaction.version=1 --execute
     """
     wanted = _parse(levels)
-    _change(client, _features(_ask_brokers(client)), wanted, SAFE_DOWNGRADE, execute=execute, as_json=as_json)
+    _change(client, _features(_ask_brokers(client)), wanted, is_upgrade=False, execute=execute, as_json=as_json)
 
 
 def _parse(levels: Sequence[str]) -> dict[str, int]:
@@ -144,14 +142,17 @@ def _change(
     client: Client,
     found: Mapping[str, Feature],
     wanted: Mapping[str, int],
-    upgrade_type: int,
     *,
+    is_upgrade: bool,
     execute: bool,
     as_json: bool,
 ) -> None:
+    from millstream.broker.operations.features import plan_levels
+    from millstream.broker.tools.cli.plans import REPORT, obtain_consent
+
     if unknown := wanted.keys() - found.keys():
         raise ClientError(f"not all brokers have the feature {min(unknown)}; they have: {', '.join(found)}")
-    plan = plan_levels(client, wanted, upgrade_type)
+    plan = plan_levels(client, wanted, is_upgrade=is_upgrade)
     obtain_consent(plan, yes=True)  # the command is a dry run until --execute gives the consent
     if execute:
         plan.apply(client, REPORT)

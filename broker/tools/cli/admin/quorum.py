@@ -12,10 +12,9 @@ from millstream.broker.client.client import Client, parse_addresses
 from millstream.broker.client.quorum import Quorum, describe_quorum, directory_id_of, find_replica
 from millstream.broker.health.cluster import controller_findings
 from millstream.broker.health.quorum import QuorumState
-from millstream.broker.tools.cli.options import Json, NodeId
+from millstream.broker.tools.cli.options import DryRun, Json, NodeId
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import say, show, show_rows
-from millstream.broker.tools.cli.plans import REPORT, DryRun, show_dry_run
 from millstream.protocol.messages.quorum import (
     ReplicaState,
 )
@@ -96,6 +95,7 @@ def add(
       millstream quorum add 4
     """
     from millstream.broker.operations.voters import plan_addition
+    from millstream.broker.tools.cli.plans import REPORT, show_dry_run
 
     addresses = [] if address is None else parse_addresses(address)
     if len(addresses) > 1:
@@ -127,6 +127,7 @@ def remove(
       millstream quorum remove 4
     """
     from millstream.broker.operations.voters import plan_removal
+    from millstream.broker.tools.cli.plans import REPORT, show_dry_run
 
     plan = plan_removal(client, node, directory_id)
     if dry_run:

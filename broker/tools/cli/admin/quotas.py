@@ -14,10 +14,9 @@ from millstream.broker.text.amounts import plain_byte_rate
 from millstream.broker.tools.cli.admin.access_changes import AsWritten, change_access
 from millstream.broker.tools.cli.kafka_tools import configs_output
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
-from millstream.broker.tools.cli.options import Json, parse_settings, with_options
+from millstream.broker.tools.cli.options import DryRun, Json, parse_settings, with_options
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say, show_result, show_rows
-from millstream.broker.tools.cli.plans import DryRun
 from millstream.protocol import KafkaError
 
 app = typer.Typer(

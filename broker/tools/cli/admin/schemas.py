@@ -20,6 +20,7 @@ from millstream.broker.text.files import read_text_file
 from millstream.broker.tools.cli.options import (
     DEFAULT_BOOTSTRAP,
     SCHEMA_REGISTRY_VARIABLE,
+    DryRun,
     Json,
     NamesOnly,
     SchemaRegistry,
@@ -28,7 +29,6 @@ from millstream.broker.tools.cli.options import (
     with_options,
 )
 from millstream.broker.tools.cli.output import counted, say, show, show_json, show_result, show_rows
-from millstream.broker.tools.cli.plans import REPORT, DryRun, obtain_consent, show_dry_run
 from millstream.broker.tools.cli.records.registry_client import registry_of, registry_of_test
 
 DEFAULT_REGISTRY = "http://127.0.0.1:8081"
@@ -233,6 +233,7 @@ def alter(
       millstream schemas alter --mode readonly
     """
     from millstream.broker.operations.subjects import plan_change
+    from millstream.broker.tools.cli.plans import REPORT, show_dry_run
 
     if (compatibility is None) == (mode is None):
         raise typer.BadParameter("give exactly one of --compatibility and --mode")
@@ -276,6 +277,7 @@ def delete(
       millstream schemas delete orders-value --permanent --yes
     """
     from millstream.broker.operations.subjects import NoSuchSubject, plan_deletion
+    from millstream.broker.tools.cli.plans import REPORT, obtain_consent, show_dry_run
 
     registry = _registry(client, schema_registry)
     _require_name(subject)

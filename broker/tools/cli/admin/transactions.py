@@ -21,10 +21,10 @@ from millstream.broker.operations.transactions import (
 )
 from millstream.broker.text.topic_names import TRANSACTION_STATE, name_partitions
 from millstream.broker.tools.cli.admin.coordinator_warnings import warn_if_incomplete
-from millstream.broker.tools.cli.options import Json, Yes
+from millstream.broker.tools.cli.options import DryRun, Json, Yes
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, partition_names, say, show_json, show_result, show_rows, warn
-from millstream.broker.tools.cli.plans import REPORT, DryRun, obtain_consent, show_dry_run
+from millstream.broker.tools.cli.plans import REPORT, obtain_consent, show_dry_run
 from millstream.protocol import TopicPartition
 
 app = typer.Typer(

@@ -20,10 +20,9 @@ from millstream.broker.text.files import TextFileError, decode_text
 from millstream.broker.tools.cli.admin.access_changes import AsWritten, Lockout, change_access
 from millstream.broker.tools.cli.kafka_tools import configs_output
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
-from millstream.broker.tools.cli.options import Json, Yes
+from millstream.broker.tools.cli.options import DryRun, Json, Yes
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import say, say_no_effect, show_rows
-from millstream.broker.tools.cli.plans import DryRun
 
 app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="List, add and delete SCRAM users.")
 

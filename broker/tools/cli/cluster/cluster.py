@@ -12,10 +12,16 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool
-from millstream.broker.tools.cli.options import BOOTSTRAP_VARIABLES, DEFAULT_BOOTSTRAP, Json, NodeId, parse_settings
+from millstream.broker.tools.cli.options import (
+    BOOTSTRAP_VARIABLES,
+    DEFAULT_BOOTSTRAP,
+    DryRun,
+    Json,
+    NodeId,
+    parse_settings,
+)
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say, show, show_json, show_rows, warn
-from millstream.broker.tools.cli.plans import DryRun, obtain_consent, show_dry_run
 from millstream.protocol import ApiKey
 
 if TYPE_CHECKING:
@@ -169,6 +175,7 @@ def unregister(
       millstream cluster unregister 3
     """
     from millstream.broker.operations.moves import plan_unregistration
+    from millstream.broker.tools.cli.plans import obtain_consent, show_dry_run
 
     plan = plan_unregistration(client, node)
     if dry_run:

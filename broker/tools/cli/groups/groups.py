@@ -32,7 +32,7 @@ from millstream.broker.tools.cli.groups.reset_offsets import reset_offsets
 from millstream.broker.tools.cli.groups.selection import AllGroups, chosen_groups, require_complete
 from millstream.broker.tools.cli.kafka_tools import groups_output
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
-from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, NamesOnly, Yes, parse_partitions
+from millstream.broker.tools.cli.options import TOPIC_OPTION, DryRun, Json, NamesOnly, Yes, parse_partitions
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import (
     Row,
@@ -45,7 +45,7 @@ from millstream.broker.tools.cli.output import (
     show_result,
     show_rows,
 )
-from millstream.broker.tools.cli.plans import REPORT, DryRun, obtain_consent, show_dry_run
+from millstream.broker.tools.cli.plans import REPORT, obtain_consent, show_dry_run
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.groups import CONSUMER_PROTOCOL, SHARE_PROTOCOL, STREAMS_PROTOCOL
 

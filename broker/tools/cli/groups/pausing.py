@@ -11,9 +11,9 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.share_groups import ShareOffset
-from millstream.broker.tools.cli.options import Json
+from millstream.broker.tools.cli.options import DryRun, Json
 from millstream.broker.tools.cli.output import show_result
-from millstream.broker.tools.cli.plans import REPORT, DryRun, show_dry_run
+from millstream.broker.tools.cli.plans import REPORT, show_dry_run
 
 Group = Annotated[str, typer.Argument(help="Name of the share group.")]
 

@@ -9,19 +9,17 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import Outcome, describe_mirror, send_command
-from millstream.broker.operations.mirrors import MirrorChange, plan_change
 from millstream.broker.text.topic_names import name_partitions
 from millstream.broker.tools.cli.mirrors.create import alter, create
-from millstream.broker.tools.cli.mirrors.options import DryRun, Name, Topics, end_with_differences
+from millstream.broker.tools.cli.mirrors.options import Name, Topics, end_with_differences
 from millstream.broker.tools.cli.mirrors.promote import compare_with_source, copy_late, failover, promote, sync
 from millstream.broker.tools.cli.mirrors.sites import remove_site
 from millstream.broker.tools.cli.mirrors.status import list_all, status
 from millstream.broker.tools.cli.mirrors.unsent import accept_loss, skip
 from millstream.broker.tools.cli.mirrors.verify import verify
-from millstream.broker.tools.cli.options import Yes
+from millstream.broker.tools.cli.options import DryRun, Yes
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say
-from millstream.broker.tools.cli.plans import REPORT, obtain_consent
 from millstream.broker.wire.mirror_commands import ChangeTopics, DeleteMirror
 
 app = typer.Typer(
@@ -76,6 +74,9 @@ def recover(client: Client, name: Name, topics: Topics = ".*", dry_run: DryRun =
 
     At a terminal, the command asks first.
     """
+    from millstream.broker.operations.mirrors import plan_change
+    from millstream.broker.tools.cli.plans import obtain_consent
+
     plan = plan_change(client, ChangeTopics(name, "recover", topics))
     obtain_consent(plan, yes=yes or dry_run)
     if dry_run:
@@ -85,6 +86,9 @@ def recover(client: Client, name: Name, topics: Topics = ".*", dry_run: DryRun =
 
 
 def _change(client: Client, command: ChangeTopics, done: str) -> Outcome:
+    from millstream.broker.operations.mirrors import MirrorChange
+    from millstream.broker.tools.cli.plans import REPORT
+
     outcome = MirrorChange(command=command).apply(client, REPORT).done
     for refusal in outcome.refusals:
         say(f"Unchanged: {refusal}")

@@ -16,7 +16,6 @@ Name = Annotated[str, typer.Argument(metavar="MIRROR", help="Name of the mirror.
 Topics = Annotated[
     str, typer.Option("--topics", "-t", metavar="REGEX", help="Only copies whose whole name matches this expression.")
 ]
-DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would happen.")]
 Settings = Annotated[
     list[str] | None,
     typer.Option("--set", "-s", metavar="KEY=VALUE", help="A setting of the mirror, as in KIP-1279. Can be repeated."),

@@ -9,9 +9,8 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.sites import NO_REPORTS, SILENT_ADVICE, Site, SiteState
-from millstream.broker.tools.cli.options import Json
+from millstream.broker.tools.cli.options import DryRun, Json
 from millstream.broker.tools.cli.output import say, show, show_json, show_rows
-from millstream.broker.tools.cli.plans import REPORT, DryRun, obtain_consent, show_dry_run
 
 SITE_COLUMNS = {
     "name": "SITE",
@@ -83,6 +82,7 @@ def remove_site(
       millstream mirrors remove-site shop-17
     """
     from millstream.broker.operations.site_removal import plan_site_removal
+    from millstream.broker.tools.cli.plans import REPORT, obtain_consent, show_dry_run
 
     plan = plan_site_removal(client, name)
     if dry_run:

@@ -27,6 +27,7 @@ from millstream.broker.text.printing import size_text
 from millstream.broker.text.topic_names import name_partitions
 from millstream.broker.tools.cli.kafka_tools.invocation import imitated_tool
 from millstream.broker.tools.cli.options import (
+    DryRun,
     Json,
     NamedPartitions,
     NodeId,
@@ -49,7 +50,7 @@ from millstream.broker.tools.cli.partitions import checks as partition_checks
 from millstream.broker.tools.cli.partitions import reassignments
 from millstream.broker.tools.cli.partitions.moves import end_throttle, showing_progress
 from millstream.broker.tools.cli.partitions.sizes import sizes
-from millstream.broker.tools.cli.plans import REPORT, DryRun, obtain_consent, show_dry_run
+from millstream.broker.tools.cli.plans import REPORT, obtain_consent, show_dry_run
 
 app = typer.Typer(
     cls=KafkaGroup,

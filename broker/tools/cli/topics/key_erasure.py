@@ -10,9 +10,9 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, UnclearKey
 from millstream.broker.text.number_types import NumberType
 from millstream.broker.text.state_topics import StateChange, warn_of_change
-from millstream.broker.tools.cli.options import Json, SchemaRegistry, Yes
+from millstream.broker.tools.cli.options import DryRun, Json, SchemaRegistry, Yes
 from millstream.broker.tools.cli.output import show_result, warn
-from millstream.broker.tools.cli.plans import REPORT, DryRun, obtain_consent
+from millstream.broker.tools.cli.plans import REPORT, obtain_consent
 from millstream.broker.tools.cli.records.interrupts import ended_like_ctrl_c
 
 if TYPE_CHECKING:

@@ -20,6 +20,7 @@ from millstream.broker.text.topic_names import name_some
 from millstream.broker.tools.cli.kafka_tools.invocation import current_tool, imitated_tool
 from millstream.broker.tools.cli.kafka_tools.topics_output import Moves, show_creation, show_topics
 from millstream.broker.tools.cli.options import (
+    DryRun,
     Json,
     NamesOnly,
     Yes,
@@ -41,7 +42,7 @@ from millstream.broker.tools.cli.output import (
     show_rows,
     warn,
 )
-from millstream.broker.tools.cli.plans import REPORT, DryRun, obtain_consent, show_dry_run
+from millstream.broker.tools.cli.plans import REPORT, obtain_consent, show_dry_run
 from millstream.broker.tools.cli.topics.filters import PartitionFilter
 from millstream.broker.tools.cli.topics.patterns import (
     Matching,
