@@ -24,6 +24,7 @@ import millstream
 from millstream.broker.config import BrokerConfig
 from millstream.broker.extensions.setup.node_checks import checked_setup
 from millstream.broker.metadata import EMPTY_IMAGE
+from millstream.broker.setup import SetupError
 from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
@@ -178,12 +179,15 @@ def test_recovered_node_gets_the_users_of_the_file_and_keeps_its_records(file, s
     assert '"value": "-1"' in shown(broker, capfd, "configs describe topic prices --key retention.ms")
 
 
-def test_old_seed_data_does_not_stop_a_new_node(file, tmp_path):
+def test_old_seed_data_stops_a_new_node_unless_it_is_for_tests(file, tmp_path):
     (tmp_path / "old.json").write_text('{"value": "one", "timestamp": 1}')
     file.write_text("topics: {old: {records: {file: old.json, format: json}}}")
     config = BrokerConfig.from_properties({"setup.file": str(file)})
+    for_tests = BrokerConfig.from_properties({"setup.file": str(file), "test.control.port": "0"})
 
-    assert checked_setup(config, metadata=EMPTY_IMAGE, brokers_max=1).of_file.topics
+    assert checked_setup(for_tests, metadata=EMPTY_IMAGE, brokers_max=1).of_file.topics
+    with pytest.raises(SetupError, match="retention"):
+        checked_setup(config, metadata=EMPTY_IMAGE, brokers_max=1)
 
 
 @pytest.mark.exhaustive
