@@ -163,6 +163,32 @@ def test_one_entry_sends_readings_and_receives_prices_and_the_centre_sees_when_t
         assert (centre.metrics("north")["failing_mirrors"], is_healthy(centre)) == (1, True)
 
 
+def test_renamed_site_with_a_new_user_keeps_what_it_receives(tmp_path, centre):
+    entry = {"keys": {"receive": "east-prices"}, "settings": {"fetch.wait.max.ms": 100}}
+    for name in ("east", "west"):
+        centre.enrol(name)
+    reading = ["--operation", "read", "--operation", "describe-configs", "--topic", "east-prices"]
+    assert not centre.command("acls", "create", "--allow", "User:west", *reading)
+    centre.create("east-prices", "a")
+    with running_site(tmp_path, centre, "east", **entry) as site:
+        site.write("readings", "E")
+        wait_until(lambda: has_letters(site, "east-prices", "a"))
+        wait_until(lambda: not run(["mirrors", "sync", "east", "-b", site.bootstrap]))
+        stored = site.services.metadata
+        wait_until(lambda: any(sent.progress.offset for sent in stored.image.sent_offsets.get("east", {}).values()))
+
+    with running_site(tmp_path, centre, "west", **entry) as site:
+        centre.write("east-prices", "b")
+        site.write("readings", "W")
+
+        wait_until(lambda: has_letters(site, "east-prices", "ab") and "W" in centre.read("readings"))
+        centre.wait_for("west", SiteState.OK)
+        assert (sorted(site.services.metadata.image.mirrors), centre.read("readings").count("E")) == (
+            ["from-centre", "west"],
+            1,
+        )
+
+
 # --- reports ---
 
 
