@@ -192,7 +192,7 @@ def test_restored_mirror_deletes_restored_records_only_on_request(there, tmp_pat
         assert node.read(topic) == "abc"
         mirror.send(ChangeTopics(NAME, "resume", accept_loss=True))
 
-        wait_until(lambda: node.read(topic) == "cd")
+        wait_until(lambda: node.start_offset(topic) == 2 and node.read(topic) == "cd")
         node.stop()
         there.write(topic, "e")
         node.start()
