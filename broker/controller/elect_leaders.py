@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from types import MappingProxyType
 
+from msgspec.structs import replace
+
 from millstream.broker.controller.leadership import (
     MayReplace,
     any_leader,
@@ -14,6 +16,7 @@ from millstream.broker.controller.leadership import (
     not_handed_over,
 )
 from millstream.broker.controller.lost_replicas import ReportsByNode, elect_most_complete, offline_replicas
+from millstream.broker.controller.reassignment import completed
 from millstream.broker.controller.topic_results import AbsentPartitions
 from millstream.broker.metadata import (
     NO_LEADER,
@@ -94,7 +97,9 @@ def _decide_unclean(
         offline = offline_replicas(topic_id, partition, reports)
         why = _why_offline(partition, offline) if active else "none of the replicas is active"
         raise KafkaError(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, why)
-    return elected
+    # If the new leader is all that a reassignment waits for, no later change of the in-sync set would complete it.
+    done = completed(image, topic_id, partition, elected.isr or ())
+    return elected if done is None else replace(done, leader=elected.leader, is_unclean=True)
 
 
 def _why_offline(partition: PartitionImage, offline: Sequence[int]) -> str:

@@ -152,3 +152,19 @@ def test_unclean_election_chooses_an_active_replica_when_there_is_no_leader() ->
         ErrorCode.ELECTION_NOT_NEEDED,
         ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE,
     ]
+
+
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [
+        (((2, 1), (1,), NO_LEADER, (2,), (1,)), ((2,), (), (), (2,), 2)),
+        (((2, 3, 1), (1,), NO_LEADER, (2, 3), (1,)), ((2, 3, 1), (2, 3), (1,), (2,), 2)),
+        (((3, 2, 1), (1,), NO_LEADER, (), (1,)), ((3, 2, 1), (), (1,), (3,), 3)),
+    ],
+)
+def test_unclean_election_completes_a_reassignment_that_waits_only_for_the_new_leader(given, expected) -> None:
+    image = cluster_of(3, fenced={1}, partitions=[given])
+    records, _ = decide_elections(image, [(TOPIC, 0)], unclean=True)
+    now = change_of(image, records)
+    assert parts(now) == expected
+    assert now.unclean_leader_epoch == now.leader_epoch == 1
