@@ -74,18 +74,25 @@ const encodingOf = ([first, second, third, fourth]) => {
 // Messages can come from a file.
 for (const chooser of document.querySelectorAll("input[type=file]")) {
   chooser.closest("label").hidden = false;
+  const field = chooser.form.elements[chooser.dataset.fills];
+  let refusal;
+  // While the file is refused, a browser must report that, and not the empty field before it.
+  const refuse = (reason) => {
+    chooser.setCustomValidity(reason);
+    field.required = !reason;
+    refusal?.remove();
+    if (reason) chooser.closest("label").after((refusal = note("alert", "problem", reason)));
+  };
   chooser.addEventListener("change", async () => {
     const [file] = chooser.files;
-    chooser.setCustomValidity(file?.size > Number(chooser.dataset.max) ? chooser.title : "");
-    if (!file || !chooser.reportValidity()) return;
+    refuse(file?.size > Number(chooser.dataset.max) ? chooser.title : "");
+    if (!file || !chooser.validity.valid) return;
     try {
       const bytes = new Uint8Array(await file.arrayBuffer());
-      const text = new TextDecoder(encodingOf(bytes), { fatal: true }).decode(bytes);
-      chooser.form.elements[chooser.dataset.fills].value = text;
+      field.value = new TextDecoder(encodingOf(bytes), { fatal: true }).decode(bytes);
       chooser.form.elements.file_name.value = file.name;
     } catch {
-      chooser.setCustomValidity("This file is neither UTF-8 nor UTF-16 text. Save it as UTF-8.");
-      chooser.reportValidity();
+      refuse("This file is neither UTF-8 nor UTF-16 text. Save it as UTF-8.");
     }
   });
 }
@@ -320,18 +327,41 @@ if (follow) {
   // The files of this page get the new rows, too.
   const extendFiles = () => {
     const files = document.getElementById("page-files");
-    const [since, before] = [{}, {}];
-    for (const row of list.querySelectorAll("[data-place]")) {
+    // For each partition, the offsets of its rows between two gaps. `gaps` counts the gaps above these rows.
+    const runs = {};
+    let gaps = 0;
+    for (const row of list.children) {
+      if (row.matches(".gap")) gaps += 1;
+      if (!row.dataset.place) continue;
       const [partition, offset] = row.dataset.place.split(":").map(Number);
-      since[partition] = Math.min(since[partition] ?? offset, offset);
-      before[partition] = Math.max(before[partition] ?? 0, offset + 1);
+      runs[partition] ??= [];
+      if (runs[partition].at(-1)?.gaps !== gaps) runs[partition].push({ gaps, first: offset, last: offset });
+      const run = runs[partition].at(-1);
+      [run.first, run.last] = [Math.min(run.first, offset), Math.max(run.last, offset)];
+    }
+    const [since, before, without] = [[], [], []];
+    for (const [partition, own] of Object.entries(runs)) {
+      own.sort((one, other) => one.first - other.first);
+      let end = own[0].first;
+      since.push(`${partition}:${end}`);
+      for (const { first, last } of own) {
+        if (first > end) without.push(`${partition}:${end}-${first - 1}`);
+        end = Math.max(end, last + 1);
+      }
+      before.push(`${partition}:${end}`);
     }
     for (const link of files?.querySelectorAll("a") ?? []) {
       const target = new URL(link.href);
-      for (const [name, offsets] of Object.entries({ since, before }))
-        target.searchParams.set(name, Object.entries(offsets).map((pair) => pair.join(":")));
+      for (const [name, offsets] of Object.entries({ since, before, without })) target.searchParams.set(name, offsets);
       link.href = target;
     }
+  };
+  // An event source does not tell why it was refused, so the same request is sent once more.
+  const explainRefusal = async () => {
+    stop("Not following.");
+    const response = await fetch(address, { headers: { Accept: "application/json" } }).catch(() => undefined);
+    const answer = response?.ok ? await response.body.cancel() : await response?.json().catch(() => undefined);
+    if (!events) summary.textContent = `Not following: ${answer?.error ?? "the node has refused the connection"}.`;
   };
   const start = () => {
     events = new EventSource(address);
@@ -354,7 +384,7 @@ if (follow) {
     };
     events.addEventListener("refused", (event) => stop(JSON.parse(event.data)));
     events.onerror = () => {
-      if (events.readyState === EventSource.CLOSED) stop("Not following: the node has refused the connection.");
+      if (events.readyState === EventSource.CLOSED) explainRefusal();
       else summary.textContent = "The node does not answer. Trying again.";
     };
     events.onopen = () => (summary.textContent = "Waiting for new messages.");

@@ -150,7 +150,7 @@ PAGES: Mapping[str, Sequence[str]] = {
     **dict.fromkeys(("groups", "transactions", "schemas", "access"), ("filter",)),
     "topics": ("filter", "sort", "order", "internal", "skip"),
     "topics/*": _MESSAGES,
-    "topics/*/download": (*_MESSAGES, "type"),
+    "topics/*/download": (*_MESSAGES, "type", "without"),
     "topics/*/send": ("partition", "offset"),
     "topics/*/deletion": ("before", "partition", "time", "offset"),
     "topics/*/erasure": ("key", "key_type", "skip_unclear", "partition", "offset"),

@@ -8,6 +8,7 @@ import re
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from http import HTTPStatus
+from operator import attrgetter
 from typing import Annotated, TypeVar
 
 import msgspec
@@ -30,6 +31,7 @@ OFFSET_MAX = 2**63 - 1
 INT16_MAX, INT32_MAX = 2**15 - 1, 2**31 - 1
 _OFF = ("", "false", "0", "no", "off")
 _ON = ("true", "1", "yes", "on")
+_HOLE = re.compile(r"(\d{1,9}):(\d{1,18})-(\d{1,18})", re.ASCII)
 
 Parameters = Mapping[str, str]
 Choice = TypeVar("Choice", bound=str)
@@ -73,6 +75,16 @@ def download_query(parameters: Parameters) -> MessageQuery:
     """An import would commit aborted messages, so a download only has them if `committed` is turned off."""
     is_committed_only = is_checked(parameters, "committed") or not parameters.get("committed")
     return replace(message_query(parameters), is_download=True, is_committed_only=is_committed_only)
+
+
+def holes_of(parameters: Parameters) -> dict[int, list[range]]:
+    """The offsets that a download leaves out, by partition and in their order."""
+    holes: dict[int, list[range]] = {}
+    for text in filter(None, parameters.get("without", "").split(",")):
+        if (hole := _HOLE.fullmatch(text)) is None:
+            raise HttpError(HTTPStatus.BAD_REQUEST, "without must look like 0:10-19,1:5-7")
+        holes.setdefault(int(hole[1]), []).append(range(int(hole[2]), int(hole[3]) + 1))
+    return {partition: sorted(filter(None, ranges), key=attrgetter("start")) for partition, ranges in holes.items()}
 
 
 def bookmark_of(text: str) -> Bookmark | None:

@@ -250,7 +250,7 @@ def _functions_of(schema: ValueSchema, *, avro_json: bool) -> _Functions:
 
 def _indented(value: object) -> str:
     """With `indent`, `json` would use its encoder in Python, which is several times slower."""
-    return msgspec.json.format(json.dumps(value), indent=2)
+    return msgspec.json.format(json.dumps(value, ensure_ascii=False), indent=2)
 
 
 def _read_json(payload: bytes) -> Reading:

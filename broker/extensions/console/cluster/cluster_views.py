@@ -112,6 +112,8 @@ class DuplicateProgress:
     open_transactions: int = 0
     is_running: bool = True
     error: str = ""
+    # Whether the error is that the settings of the duplicate refuse a message.
+    is_refused: bool = False
 
 
 @dataclass(frozen=True, slots=True)

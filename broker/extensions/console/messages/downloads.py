@@ -28,7 +28,7 @@ from millstream.broker.extensions.console.messages.contents import DECODING, Con
 from millstream.broker.extensions.console.messages.found_records import FoundRecord, Search, in_blocks
 from millstream.broker.extensions.console.messages.messages import MESSAGES_MAX, MessageQuery, Messages, ranges_of
 from millstream.broker.extensions.console.messages.topic_reader import TopicReader
-from millstream.broker.extensions.console.parameters import Parameters, download_query, one_of, whole_number
+from millstream.broker.extensions.console.parameters import Parameters, download_query, holes_of, one_of, whole_number
 from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.extensions.console.rendering.times import time_text
 from millstream.broker.metadata import TopicImage
@@ -72,7 +72,11 @@ class Download:
         self._partitions = [each.partition for each in topic.partitions if query.partition in (None, each.partition)]
         if not self._partitions:
             raise HttpError(HTTPStatus.NOT_FOUND, f"topic {topic.name} has no partition {query.partition}")
-        self._reader = TopicReader(visitor, topic, query.isolation)
+        # By default, a file has all committed messages, also those that an open transaction hides from consumers.
+        self._passes_transactions = query.is_committed_only and not parameters.get("committed")
+        self._isolation = IsolationLevel.READ_UNCOMMITTED if self._passes_transactions else query.isolation
+        self._holes = holes_of(parameters)
+        self._reader = TopicReader(visitor, topic, self._isolation)
         self._search = Search(topic.name, query.selection, visitor.schemas)
         self.media_type = self._file.media_type
         self.name = f"{topic.name}.{self._file.ending}"
@@ -119,14 +123,17 @@ class Download:
             self.warnings += await asyncio.to_thread(query.condition.check)
         if query.time_ms is not None and query.offset is not None:
             self.warnings.append("The offset is not used, because there is also a time.")
-        offsets = partial(self._reader.offsets, self._partitions, isolation=query.isolation)
-        if query.is_committed_only and not given.get("committed"):
-            await self._wait_for_transactions()
+        offsets = partial(self._reader.offsets, self._partitions, isolation=self._isolation)
+        has_open = self._passes_transactions and not await self._transactions_end()
+        if has_open:
+            self.warnings.append("The messages of open transactions are left out.")
         if query.before and query.since:
             ends, since = await offsets(LATEST), query.since
             both = sorted(ends.keys() & since.keys() & query.before.keys())
             return {each: range(since[each], min(query.before[each], ends[each])) for each in both}
         if query.before or query.since or given.get("count"):
+            if has_open:
+                self._mark_partial("An open transaction hides the newest messages from a page.")
             return self._ranges_of(await read_page(self._visitor, self._topic, query))
         ends = await offsets(LATEST)
         firsts = await offsets(EARLIEST if query.time_ms is None else query.time_ms)
@@ -134,15 +141,15 @@ class Download:
         # ListOffsets answers -1 if all messages are older than the time.
         return {each: range(max(firsts[each], least), ends[each]) for each in self._partitions if firsts[each] >= 0}
 
-    async def _wait_for_transactions(self) -> None:
-        """An open transaction hides all later messages of its partition. If it stays open, the file is partial."""
+    async def _transactions_end(self) -> bool:
+        """Wait for the open transactions, because the markers of a commit can follow its response."""
         hidden = await self._reader.offsets(self._partitions, LATEST, IsolationLevel.READ_UNCOMMITTED)
         for _ in range(round(TRANSACTION_WAIT_S / TRANSACTION_POLL_S)):
             stable = await self._reader.offsets(list(hidden), LATEST, IsolationLevel.READ_COMMITTED)
             if not (hidden := {each: end for each, end in hidden.items() if stable[each] < end}):
-                return
+                return True
             await asyncio.sleep(TRANSACTION_POLL_S)
-        self._mark_partial(f"An open transaction hides the newest messages of partition {min(hidden)}.")
+        return False
 
     def _ranges_of(self, page: Messages) -> Mapping[int, range]:
         if page.unread_partitions:
@@ -161,13 +168,14 @@ class Download:
     async def _parts(self, ranges: Mapping[int, range]) -> AsyncGenerator[bytes]:
         """Whole lines. There is at least one part, and an empty one for each response without a match."""
         query = self._query
-        for partition, wanted in ranges.items():
+        fetch = self._reader.fetch_committed if self._passes_transactions else self._reader.fetch
+        for partition, wanted in _without(ranges, self._holes):
             offset = wanted.start
             while offset < wanted.stop:
                 # Without a search, the next write shows whether the client has left.
                 if query.is_search and self._visitor.has_client_left():
                     raise HttpError(HTTPStatus.BAD_REQUEST, "the client has closed the connection")
-                first, fetched = await self._reader.fetch(partition, offset, wanted.stop)
+                first, fetched = await fetch(partition, offset, ranges[partition].stop)
                 if wanted.start < offset < first:
                     reason = f"messages of partition {partition} were deleted before they were read"
                     raise HttpError(HTTPStatus.CONFLICT, reason)
@@ -188,6 +196,15 @@ class Download:
             reason = 'the schema registry does not answer. For the bytes alone, choose "Hexadecimal" (as=hex)'
             raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason)
         return self._search.schemas
+
+
+def _without(ranges: Mapping[int, range], holes: Mapping[int, list[range]]) -> Iterator[tuple[int, range]]:
+    for partition, whole in ranges.items():
+        start = whole.start
+        for hole in holes.get(partition, ()):
+            yield partition, range(start, min(hole.start, whole.stop))
+            start = max(start, hole.stop)
+        yield partition, range(start, whole.stop)
 
 
 def _next_part(lines: Iterator[bytes]) -> bytes:

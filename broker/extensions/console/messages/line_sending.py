@@ -7,8 +7,9 @@ import codecs
 import marshal
 import shlex
 import zlib
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from functools import cache, partial
 from http import HTTPStatus
 from typing import Any, Generic, NamedTuple, TypeVar
 
@@ -35,8 +36,8 @@ from millstream.broker.record_files.lines import InvalidLine, Layout, Lines
 from millstream.broker.record_files.parsing import Encoders, Parser, Reporter, parsed, require_partitions
 from millstream.broker.record_files.readers import lines_of, parts_of
 from millstream.broker.record_files.value_lines import ValueRules
-from millstream.broker.schemas.values.decoding import Schemas, decode
-from millstream.broker.schemas.values.framing import SIDES, Framed, SchemaUse, framed
+from millstream.broker.schemas.values.decoding import Schemas, UnansweredSchemas, decode
+from millstream.broker.schemas.values.framing import SIDES, Framed, SchemaUse, Side, framed
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
 from millstream.broker.text.exact_json import read_exactly
 from millstream.broker.text.printing import count_text, marked_encoding
@@ -128,10 +129,13 @@ class LineSender:
             raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"{reason}. Use {_command(topic.name)}{_FOR_VALUES}")
         chosen = chosen_partitioner(form)
         async with self._senders:
-            records, source = await on_own_thread(lambda: _records(text, form, encoders, len(topic.partitions), warn))
+            read = partial(_records, text, form, encoders, len(topic.partitions), cache(warn))
+            records, source = await on_own_thread(read)
             if source is not None:
                 known = await visitor.schemas.load(topic.name, source.decoded)
-                await on_own_thread(lambda: _check_schemas(source, known))
+                if foreign := await on_own_thread(partial(_foreign_sides, source, known, form, encoders)):
+                    del records  # the limit of memory allows for only one copy
+                    records, _ = await on_own_thread(partial(read, foreign))
             origin = source.origin if source else None
             unreadable = _unreadable(visitor, topic.name, origin.topic if origin else topic.name)
             wish = Wish(chosen, is_checked(form, "as_written"), warn, unreadable)
@@ -168,9 +172,11 @@ def _unreadable(visitor: Visitor, *topics: str) -> list[str]:
 
 
 def _records(
-    text: bytes, form: Mapping[str, str], encoders: Encoders, partitions: int, warn: Warn
+    text: bytes, form: Mapping[str, str], encoders: Encoders, partitions: int, warn: Warn, foreign: Container[Side] = ()
 ) -> tuple[Records, _Source | None]:
-    """The messages. If they are imported as a download, also the topic that they come from."""
+    """The messages. If they are imported as a download, also the topic that they come from.
+
+    With the format `AUTO`, a download keeps its bytes, except for the `foreign` sides."""
     is_as_written, separator = is_checked(form, "as_written"), form.get("key_separator") or None
     lines = _lines(b"" if text.isspace() else text, form, encoders, warn)
     kind = InputFormat(form.get("format") or InputFormat.VALUE)
@@ -183,8 +189,8 @@ def _records(
     is_download = is_download and kind is InputFormat.JSON
     if is_download:
         partitions = partitions if is_as_written else PARTITIONS_MAX
-        chosen = zip(SIDES, encoders, strict=True)
-        encoders = Encoders(*[None if form.get(f"{side}_format") == AUTO else each for side, each in chosen])
+        kept = [side for side in SIDES if form.get(f"{side}_format") == AUTO and side not in foreign]
+        encoders = encoders._replace(**dict.fromkeys(kept))
     reporter = Reporter(lambda _, text: warn(text), escape=None if is_meant else _ESCAPE, schema_advice=_SCHEMA_ADVICE)
     records = _read(lines, kind.parser(reporter, encoders, ValueRules(separator)), partitions)
     return records, _source_of(lines, records, encoders) if is_download else None
@@ -204,14 +210,29 @@ def _source_of(blocks: Iterable[Lines], records: Records, encoders: Encoders) ->
     return _Source(origin_of(lines[min(lines)]), decoded)
 
 
-def _check_schemas(source: _Source, known: Schemas) -> None:
-    """Raises HttpError if the download is from another registry, so that its bytes would mean something else here."""
+def _foreign_sides(source: _Source, known: Schemas, form: Mapping[str, str], encoders: Encoders) -> set[Side]:
+    """The sides of a download from another registry, whose bytes would mean something else here, or nothing.
+
+    They must be encoded again. Raises HttpError if there is no schema for that."""
+    foreign: set[Side] = set()
     for use, (named, meant) in source.decoded.items():
-        if known.get(use) is not None:
+        if use not in known:
+            if isinstance(known, UnansweredSchemas):
+                raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "nothing was sent: the schema registry does not answer")
+            if is_checked(form, "as_written"):
+                continue
+            reason = f"This registry lacks the schema {use.name} of the download: register it, and then"
+        elif known[use] is None:  # there is no registry that the user can ask
+            continue
+        else:
             reading = decode(named, use.side, known).reading
-            if reading is None or read_exactly(reading.text) != meant:
-                reason = f"nothing was sent. The schema {use.name} of this registry is not that of the download"
-                raise HttpError(HTTPStatus.BAD_REQUEST, f"{reason}: {_SCHEMA_ADVICE[use.side]}")
+            if reading is not None and read_exactly(reading.text) == meant:
+                continue
+            reason = f"The schema {use.name} of this registry is not that of the download:"
+        if getattr(encoders, use.side) is None:
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. {reason} {_SCHEMA_ADVICE[use.side]}")
+        foreign.add(use.side)
+    return foreign
 
 
 def _rows(records: Records) -> Iterator[NewRecord]:
@@ -309,7 +330,7 @@ def lines_form(topic: str, key_format: Html, value_format: Html) -> Html:
                 type="file",
                 data_fills="lines",
                 data_max=FILE_BYTES_MAX,
-                title=f"For this file, use {command}{_FOR_VALUES}",
+                title=f"For a file of more than 1 MB, use {command}{_FOR_VALUES}",
             ),
             hidden=True,
         ),

@@ -89,7 +89,7 @@ def messages_section(view: TopicDetails, messages: Messages, query: MessageQuery
         element(
             "div",
             element("p", _summary(messages, query), class_="quiet", role="status", id="summary"),
-            _fixed_link(name, query) if time.strip().startswith("-") else None,
+            _fixed_link(name, query) if query.time_ms is not None and time.strip().startswith("-") else None,
             _follow(name, query, messages.bookmark) if messages.end and query.is_newest and not query.before else None,
             element("nav", *steps, aria_label="More messages", class_="steps") if steps else None,
             class_="above",

@@ -14,6 +14,7 @@ from millstream.broker.extensions.console.messages.found_records import Fetched
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
+from millstream.broker.operations.copying import Outcomes
 from millstream.broker.partition import IsolationLevel
 from millstream.protocol.messages.list_offsets import EARLIEST
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE
@@ -34,6 +35,9 @@ class TopicReader:
         self._visitor = visitor
         self._isolation = isolation
         self._client = TopicClient(topic, visitor.connect)
+        # The producers whose transactions `fetch_committed` has found open.
+        self.open_producers: set[int] = set()
+        self._outcomes: dict[tuple[int, int], Outcomes] = {}
 
     def close(self) -> None:
         self._client.close()
@@ -67,6 +71,24 @@ class TopicReader:
             return None if is_early else (first, fetched)
 
         return await self.retry(fetch)
+
+    async def fetch_committed(self, partition: int, offset: int, end: int) -> tuple[int, Fetched]:
+        """Like `fetch`, but also behind an open transaction. One that has no marker before `end` counts as aborted.
+
+        It needs the isolation READ_UNCOMMITTED, and growing offsets for each `end`."""
+        first, fetched = await self.fetch(partition, offset, end)
+        if fetched.aborted is None and (partition, end) not in self._outcomes:
+            self._outcomes = {(partition, end): await self._scanned(partition, first, end)}
+        outcomes = self._outcomes.get((partition, end))
+        return first, fetched if outcomes is None else Fetched(fetched.data, outcomes.uncommitted(first))
+
+    async def _scanned(self, partition: int, offset: int, end: int) -> Outcomes:
+        outcomes = Outcomes(offset, end)
+        while outcomes.next_offset < end:
+            outcomes.next_offset, fetched = await self.fetch(partition, outcomes.next_offset, end)
+            await asyncio.to_thread(outcomes.scan, fetched.data)
+        self.open_producers |= outcomes.open.keys()
+        return outcomes
 
     async def retry(self, step: Callable[[TopicClient], Awaitable[T | None]], attempts_max: int = ATTEMPTS_MAX) -> T:
         """Run `step` with a client for the topic until its result is not None, and return that."""

@@ -46,7 +46,7 @@ from millstream.broker.extensions.console.rendering.layout import (
 )
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
-from millstream.broker.operations.copying import Outcomes, create_copy
+from millstream.broker.operations.copying import create_copy
 from millstream.broker.operations.imports import Import, Wish
 from millstream.broker.partition import IsolationLevel
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
@@ -68,6 +68,10 @@ BATCH_BYTES = 512 * 1024
 WRITE_TIMEOUT_S = 30.0
 # After each step, copying pauses for as long as the step took, up to this time. The step may have waited for a quota.
 STEP_PAUSE_S_MAX = 1.0
+_AFTER_REFUSAL = (
+    "A copy gets the settings of its source, so the next one would stop here, too. Delete this topic, and first change "
+    "that setting of the source."
+)
 
 
 class _Stopped(Exception):
@@ -141,7 +145,6 @@ class _Duplicate:
         self._target = target
         self._writer = visitor.blocking_client(WRITE_TIMEOUT_S)
         self._producers: dict[Compression, Import] = {}
-        self._open_producers: set[int] = set()
         self._reader = TopicReader(visitor, source, IsolationLevel.READ_UNCOMMITTED)
         loop = asyncio.get_running_loop()
         self._clock = loop.time
@@ -182,13 +185,10 @@ class _Duplicate:
             self._reader.close()
 
     async def _fill_partition(self, partition: int, offset: int, end: int) -> None:
-        outcomes = None
         while offset < end:
             began_s = self._clock()
-            _, fetched = await self._reader.fetch(partition, offset, end)
-            if fetched.aborted is None or outcomes is not None:
-                outcomes = outcomes or await self._outcomes(partition, offset, end)
-                fetched = Fetched(fetched.data, outcomes.uncommitted(offset))
+            _, fetched = await self._reader.fetch_committed(partition, offset, end)
+            self.progress.open_transactions = len(self._reader.open_producers)
             part, batches, compression = await asyncio.to_thread(_read, fetched, partition, offset, end)
             if part.notes:
                 raise _Stopped(f"partition {partition}: {part.notes[0]}")
@@ -200,15 +200,6 @@ class _Duplicate:
             self.progress.done += part.next_offset - offset
             offset = part.next_offset
             await asyncio.sleep(min(self._clock() - began_s, STEP_PAUSE_S_MAX))
-
-    async def _outcomes(self, partition: int, offset: int, end: int) -> Outcomes:
-        outcomes = Outcomes(offset, end)
-        while outcomes.next_offset < end:
-            outcomes.next_offset, fetched = await self._reader.fetch(partition, outcomes.next_offset, end)
-            await asyncio.to_thread(outcomes.scan, fetched.data)
-        self._open_producers |= outcomes.open.keys()
-        self.progress.open_transactions = len(self._open_producers)
-        return outcomes
 
     def _write(self, partition: int, records: list[Record], compression: Compression) -> None:
         """Produce the records to the duplicate, on a worker thread. Raises _Stopped if one is refused."""
@@ -222,6 +213,7 @@ class _Duplicate:
         refused = producer.drain()
         self.progress.messages += len(records) - len(refused)
         if refused:
+            self.progress.is_refused = True
             raise _Stopped(f"Partition {partition} refused the message: {refused[min(refused)]}.")
 
     async def _ranges(self, client: TopicClient) -> tuple[dict[int, int], dict[int, int]] | None:
@@ -271,9 +263,8 @@ def progress_section(topic: str, progress: DuplicateProgress) -> Html:
         content = element("div", element("p", text), stop, class_="empty")
     elif progress.error:
         text = join("This copy of ", source, f" is incomplete, with {progress.messages:,} messages: ")
-        content = element(
-            "p", text, f"{progress.error.rstrip('.')}. Delete this topic, and copy it again.", class_="problem"
-        )
+        advice = _AFTER_REFUSAL if progress.is_refused else "Delete this topic, and copy it again."
+        content = element("p", text, f"{progress.error.rstrip('.')}. {advice}", class_="problem")
     elif progress.open_transactions:
         text = join(f"{progress.messages:,} committed messages of ", source, " are copied. ")
         left_out = f"Those of {count_text(progress.open_transactions, 'open transaction')} are left out."

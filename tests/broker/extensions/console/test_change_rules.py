@@ -248,6 +248,7 @@ def test_duplicate_is_incomplete_when_a_record_is_refused(console, orders):
     console.change(f"/topics/{orders}/settings", name="message.timestamp.before.max.ms", value=NOW_MS // 2)
 
     assert "refused the message" in duplicate(console, orders)
+    assert "first change that setting of the source" in console.page(f"/topics/{orders}-copy")
 
 
 def test_registry_needs_a_topic_that_keeps_its_schemas_and_has_no_other_writer(node, console):

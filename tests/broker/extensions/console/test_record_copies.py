@@ -139,8 +139,15 @@ def test_download_whose_schema_id_means_another_schema_here_needs_a_schema(tmp_p
         lines = console_of(source).page("/topics/orders/download")
 
         assert "is not that of the download" in console.refusal("/topics/orders/lines", {"lines": lines})[1]
-        console.change("/topics/orders/lines", lines=lines, value_format="schema:orders-value")
-        assert values(console, "/topics/orders/download") == [{"id": 1, "amt": "12.50", "state": "NEW"}]
+        for value_format in ("schema:orders-value", "auto"):
+            console.change("/topics/orders/lines", lines=lines, value_format=value_format)
+        assert values(console, "/topics/orders/download") == [{"id": 1, "amt": "12.50", "state": "NEW"}] * 2
+
+        # In the other direction, the id is unknown.
+        lines, console = console.page("/topics/orders/download"), console_of(source)
+        assert "lacks the schema 2" in console.refusal("/topics/orders/lines", {"lines": lines})[1]
+        console.change("/topics/orders/lines", lines=lines, value_format="auto")
+        assert values(console, "/topics/orders/download") == [{"id": 1, "amt": "12.50", "state": "NEW"}] * 3
 
 
 def test_search_and_its_download_use_decoded_values_and_one_key(node, console, topic):
@@ -184,6 +191,23 @@ def test_download_begins_at_an_offset_or_a_time_and_is_a_page_only_with_a_count(
     assert console.page(f"{path}?offset=300&type=csv").count("\n") == 1
 
 
+def test_mistyped_relative_time_is_explained(node, console, topic):
+    node.create(topic)
+
+    for time_text in ("-5", "-5M", "-5m+ago", "-1mo"):
+        assert "must look like 2026-01-31T12:00 or -5m" in console.page(f"/topics/{topic}?time={time_text}")
+
+
+def test_text_of_protobuf_is_shown_without_escapes(node, console, topic):
+    node.create(topic)
+    schema = 'syntax = "proto3"; message Town { string name = 1; }'
+    console.change("/schemas", subject=f"{topic}-value", type="PROTOBUF", schema=schema)
+    console.change(f"/topics/{topic}/messages", value='{"name": "東京"}', value_format=f"schema:{topic}-value")
+
+    assert "東京" in console.view(f"/topics/{topic}")["messages"][0]["value"]["text"]
+    assert "東京" in console.page(f"/topics/{topic}/download?type=csv")
+
+
 def test_search_counts_messages_without_the_markers_of_transactions(node, console, topic):
     node.create(topic)
     producer = None
@@ -195,18 +219,20 @@ def test_search_counts_messages_without_the_markers_of_transactions(node, consol
 
 
 @pytest.mark.exhaustive
-def test_download_is_partial_while_a_transaction_hides_the_end(node, console, topic):
+def test_download_has_the_committed_messages_behind_an_open_transaction(node, console, topic):
     node.create(topic, "A")
+    node.begin(topic, "x")
+    node.abort(topic)
     producer = node.begin(topic, "B")
     node.write(topic, "C")
 
     def download():
         with urlopen(f"{console.url}/topics/{topic}/download", timeout=TIMEOUT_S) as response:
-            return response.headers.get_filename(), response.read().count(b"\n")
+            return response.headers.get_filename(), "".join(json.loads(line)["value"] for line in response)
 
-    assert download() == (f"{topic}.partial.jsonl", 1)
+    assert download() == (f"{topic}.jsonl", "AC")
     node.commit(topic, producer)
-    assert download() == (f"{topic}.jsonl", 3)
+    assert download() == (f"{topic}.jsonl", "ABC")
 
 
 @pytest.mark.exhaustive

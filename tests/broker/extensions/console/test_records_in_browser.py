@@ -104,12 +104,41 @@ def test_file_of_the_page_gets_the_rows_that_following_adds(cluster, console, ta
     write(cluster, topic, ["second"])
     tab.see("second")
     tab.click(PAUSE)
+    write(cluster, topic, range(270))
+    tab.click(FOLLOW)
+    tab.see("too many messages")
+    tab.click(PAUSE)
     write(cluster, topic, ["not shown"])
 
     link = tab.run("page.locator('#page-files a').first().getAttribute('href')")
 
     lines = console.page(link.removeprefix(console.url)).splitlines()
-    assert [json.loads(line)["value"] for line in lines] == ["first", "second"]
+    assert [json.loads(line)["value"] for line in lines] == ["first", "second", *map(str, range(70, 270))]
+
+
+def test_refusals_and_headings_of_the_message_pages_can_be_read(cluster, console, tab, topic, tmp_path):
+    cluster.create_topic(topic)
+    write(cluster, topic, ["first"])
+    (tmp_path / "large.txt").write_text("line\n" * 300_000)
+    tab.open(f"{console.url}/topics/{topic}/send")
+    tab.click("Send many messages at once")
+    tab.run("page.getByLabel('From a file').setInputFiles(%s)", str(tmp_path / "large.txt"))
+    tab.see("For a file of more than 1 MB, use millstream produce", within="[role=alert]")
+    assert tab.run("page.locator('[name=lines]').evaluate((field) => field.validity.valid)")
+
+    follow(tab, console, topic)
+    tab.run("page.locator('.columns').evaluate((row) => (row.style.fontSize = '24px'))")
+    # The heading must end before the next one, so no part of it lies in the space between them.
+    between_headings = """page.locator('.columns > span').nth(2).evaluate((heading) => {
+        heading.scrollIntoView({block: 'center'});
+        const { left, top, height } = heading.getBoundingClientRect();
+        return document.elementFromPoint(left - 4, top + height / 2).className;
+    })"""
+    assert tab.run(between_headings.replace("\n", " ")) == "columns"
+    tab.click(PAUSE)
+    cluster.delete_topic(topic)
+    tab.click(FOLLOW)
+    tab.see(f"Not following: there is no topic {topic}")
 
 
 def test_more_tabs_follow_than_a_browser_has_connections(cluster, console, tab, topic):
