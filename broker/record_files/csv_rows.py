@@ -77,13 +77,10 @@ class CsvRows:
     def _are_rows(self) -> bool:
         """Fast path of `_length`: whether each line is a valid row."""
         text = b"\n".join(self._lines)
-        has_backslash = b"\\" in text
-        if has_backslash and _BACKSLASH_AT_END.search(text):
-            return False
-        if has_backslash and b'\\"' in text:
-            return not (_OPEN_CELL.search(text) or _OPEN_CELL.search(ESCAPED.sub(b"_", text)))
-        if not _OPEN_CELL.search(text):
+        if are_whole_rows(text):
             return True
+        if b'\\"' in text or _BACKSLASH_AT_END.search(text):
+            return False
         with suppress(csv.Error):
             return sum(1 for _ in csv.reader(self._outline(text).split("\n"), strict=True)) == len(self._lines)
         return False
@@ -157,6 +154,13 @@ class CsvRows:
 
     def _outline(self, text: bytes) -> str:
         return text.translate(self._table, b" \r").decode("latin-1")
+
+
+def are_whole_rows(lines: bytes) -> bool:
+    """A quick proof that no cell of these lines has a line break. False proves nothing."""
+    if b"\\" in lines and (_BACKSLASH_AT_END.search(lines) or _OPEN_CELL.search(ESCAPED.sub(b"_", lines))):
+        return False
+    return b'"' not in lines or not _OPEN_CELL.search(lines)
 
 
 def have_equal_columns(rows: Iterable[bytes]) -> bool:

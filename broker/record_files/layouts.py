@@ -12,12 +12,14 @@ Only the whole file counts, so it must be one that can be read again:
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 
-from millstream.broker.record_files.csv_rows import have_equal_columns
-from millstream.broker.record_files.json_documents import JsonDocuments
+from millstream.broker.record_files.csv_rows import are_whole_rows, have_equal_columns
+from millstream.broker.record_files.json_documents import JsonDocuments, are_objects
 from millstream.broker.record_files.keyed_documents import value_of
 from millstream.broker.record_files.lines import (
     BLANK,
@@ -29,6 +31,7 @@ from millstream.broker.record_files.lines import (
     Lines,
     ReadOptions,
     WrongFormat,
+    holds_for_all_lines,
 )
 from millstream.broker.record_files.readers import (
     documents_of,
@@ -42,6 +45,9 @@ from millstream.broker.record_files.readers import (
 
 # Most files are no table, and show that within so many rows.
 FIRST_ROWS = 100
+# A line feed that can be inside an object, and two objects without one between them.
+_INNER_BREAK = re.compile(rb"\n(?:(?<!\}\n)(?<!\}\r\n)|[\s,\]}])")
+_JOINED_OBJECTS = re.compile(rb"\}[ \t\r]*+\{")
 
 
 def settled(parts: Callable[[], Iterator[bytes]], file: str | None, options: ReadOptions, choose: str) -> ReadOptions:
@@ -54,16 +60,27 @@ def settled(parts: Callable[[], Iterator[bytes]], file: str | None, options: Rea
 
     if given_layout(file, options) is not None or not is_text(text_of(parts())[0]) or first_line(chunks(), options)[1]:
         return options
+    if holds_for_all_lines(chunks(), partial(_are_single_objects, options.key_separator)):
+        return options._replace(content=Content.LINES)
     if (for_objects := _for_objects(chunks(), options)) is not None:
         return for_objects
     as_rows, as_lines = choose.format(Layout.CSV), choose.format(Layout.LINES)
     if has_returns_as_ends(chunks(), Layout.CSV)[0]:
         advice = f"If they are rows of a table, {as_rows}. If each is meant as a record, {as_lines}"
         raise WrongFormat(1, f"the lines end with a carriage return alone. {advice}")
-    if number := _first_row_of_several_lines(lambda: rows_of(chunks(), file, options, LineLimit), options):
+    if number := _first_row_of_several_lines(chunks, file, options):
         advice = f"If each row is meant as a record, {as_rows}. If each line is, {as_lines}"
         raise WrongFormat(number, f"the file is a table, and a cell has a line break. {advice}")
     return options
+
+
+def _are_single_objects(separator: bytes | None, lines: bytes) -> bool:
+    """Fast path of `_for_objects`: the first line is an object, and the others end like one.
+
+    The JSON reader then gives these lines, or refuses them. Only objects that commas join in a later line escape it."""
+    first = lines[1 : lines.index(b"\n", 1)]
+    value = first if separator is None else value_of(first, separator)
+    return are_objects([value or b""]) and not _INNER_BREAK.search(lines, 1) and not _JOINED_OBJECTS.search(lines)
 
 
 def _for_objects(chunks: Chunks, options: ReadOptions) -> ReadOptions | None:
@@ -91,14 +108,17 @@ def _for_objects(chunks: Chunks, options: ReadOptions) -> ReadOptions | None:
     return options._replace(content=Content.LINES) if is_verbatim else options._replace(layout=Layout.JSON)
 
 
-def _first_row_of_several_lines(blocks: Callable[[], Iterator[Lines]], options: ReadOptions) -> int:
+def _first_row_of_several_lines(chunks: Callable[[], Chunks], file: str | None, options: ReadOptions) -> int:
     """Its number. 0 if there is none, or if the file is no table. The cheapest checks come first."""
+
+    def blocks() -> Iterator[Lines]:
+        return rows_of(chunks(), file, options, LineLimit)
 
     def rows() -> Iterator[bytes]:
         return (row for lines in blocks() for row in _used(lines, options))
 
     with suppress(InvalidLine):
-        if not have_equal_columns(islice(rows(), FIRST_ROWS)):
+        if not have_equal_columns(islice(rows(), FIRST_ROWS)) or holds_for_all_lines(chunks(), are_whole_rows):
             return 0
         for lines in blocks():
             for number, row in () if lines.is_verbatim else zip(lines.numbers, lines.texts, strict=True):

@@ -137,6 +137,18 @@ def plain_lines(chunks: Chunks, limit: Callable[[], LineLimit], line_end: bytes 
         yield Lines.after(count, [b"".join(parts).removesuffix(line_end)], 0)
 
 
+def holds_for_all_lines(chunks: Chunks, is_true: Callable[[bytes], bool]) -> bool:
+    """A quick proof about a whole input, which is not split into its lines. False proves nothing.
+
+    `is_true` gets many whole lines at once, with a line feed before and after each."""
+    rest = b"\n"
+    for data, _ in chunks:
+        if not (end := data.rfind(b"\n") + 1) or not is_true(rest + memoryview(data)[:end]):
+            return False
+        rest = data[end - 1 :]
+    return rest == b"\n" or is_true(rest + b"\n")
+
+
 def without_blanks(blocks: Iterator[Lines], file: str, options: ReadOptions, *, is_json: bool) -> Iterator[Lines]:
     """Skip the blank lines at the end. Between lines of JSON, also skip the others, and byte order marks."""
     held: list[Lines] = []

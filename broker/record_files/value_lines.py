@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from itertools import repeat
+import re
+from collections.abc import Iterable, Sequence
+from itertools import chain, repeat
 from typing import TYPE_CHECKING, NamedTuple
 
 from millstream.broker.client.new_records import NewRecords
@@ -38,6 +39,12 @@ class ValueRules(NamedTuple):
 
 def separator_bytes(key_separator: str | None) -> bytes | None:
     return None if key_separator is None else unescaped(key_separator).encode("utf-8", "surrogateescape")
+
+
+def have_plain_keys(separator: bytes, lines: bytes) -> bool:
+    """A quick proof for `holds_for_all_lines` that `ValueParser` refuses none of these lines without a schema."""
+    key = rb"[^\n%b]*+" % re.escape(separator[:1])
+    return re.search(rb'\n(?![^\s{\["]%b%b|\Z)' % (key, re.escape(separator)), lines) is None
 
 
 class ValueParser:
@@ -86,7 +93,7 @@ class ValueParser:
     def _split(self, lines: Lines, separator: bytes) -> tuple[Sequence[int], Column, Column]:
         if not lines.texts:
             return [], [], []
-        keys, found, values = zip(*map(bytes.partition, lines.texts, repeat(separator)), strict=True)
+        keys, found, values = _columns(map(bytes.partition, lines.texts, repeat(separator)))
         joined = b"".join(keys)
         if (
             self._reporter.escape is not None
@@ -94,7 +101,7 @@ class ValueParser:
             and not are_documents(keys)
         ):
             parts = map(self._with_json_key, lines.numbers, lines.texts, repeat(separator))
-            keys, found, values = zip(*parts, strict=True)
+            keys, found, values = _columns(parts)
         if all(found):
             return lines.numbers, keys, values
         rows = [
@@ -140,3 +147,9 @@ class ValueParser:
             except ValueError as error:
                 raise InvalidLine(number, str(error)) from None
         return encoded
+
+
+def _columns(rows: Iterable[tuple[bytes, bytes, bytes]]) -> tuple[list[bytes], list[bytes], list[bytes]]:
+    """Like `zip(*rows)`, which is slower, because it creates an iterator for each row."""
+    parts = list(chain.from_iterable(rows))
+    return parts[0::3], parts[1::3], parts[2::3]

@@ -254,7 +254,9 @@ def produce(
             parse = placing(parse, producer.placement, CHOOSE_PARTITION)
         retention = producer.retention if format is InputFormat.JSON and not accept_loss else None
         limit = partial(_line_limit, client, topic, compression)
-        source = Source(file, value_file or [], options.as_written() if as_written else options, limit, skip_lines)
+        chosen = options.as_written() if as_written else options
+        plain_separator = None if any(encoders) else options.key_separator
+        source = Source(file, value_file or [], chosen, limit, skip_lines, plain_separator)
         parse = with_headers(parse, headers) if headers else parse
         trial = source.trial(check, parse, retention) if source.is_regular_file() and not is_other_tool else ()
         _import(source, trial, parse, producer, retention)

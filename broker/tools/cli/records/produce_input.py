@@ -8,6 +8,7 @@ import stat
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 import typer
 
@@ -15,9 +16,17 @@ from millstream.broker.client.errors import InvalidRecord
 from millstream.broker.client.new_records import NewRecord, NewRecords
 from millstream.broker.operations.old_records import RetentionCheck, TooOld
 from millstream.broker.record_files.layouts import settled
-from millstream.broker.record_files.lines import LINE_BYTES_MAX, InvalidLine, LineLimit, Lines, ReadOptions
+from millstream.broker.record_files.lines import (
+    LINE_BYTES_MAX,
+    InvalidLine,
+    LineLimit,
+    Lines,
+    ReadOptions,
+    holds_for_all_lines,
+)
 from millstream.broker.record_files.parsing import Parser, parsed
-from millstream.broker.record_files.readers import parts_of_file, read_lines
+from millstream.broker.record_files.readers import parts_of_file, read_lines, text_of
+from millstream.broker.record_files.value_lines import have_plain_keys
 from millstream.broker.tools.cli.records.console_properties import Properties
 from millstream.protocol.records import Header
 
@@ -33,6 +42,8 @@ class Source:
     options: ReadOptions | None
     limit: Callable[[], LineLimit]
     skip: int
+    # The key separator, if only its absence can make a line wrong.
+    plain_separator: bytes | None
 
     def blocks(self, before_wait: Callable[[], None]) -> Iterator[Lines]:
         if self.value_files:
@@ -67,6 +78,9 @@ class Source:
             return read_lines(self.file, options, self.limit) if options or check else iter(())
 
         self.options = self.options and settled(parts, self.file, self.options, CHOOSE_LAYOUT)
+        separator = self.plain_separator
+        if separator and holds_for_all_lines(text_of(parts(), "replace")[1], partial(have_plain_keys, separator)):
+            check = None
         has_old, are_verbatim = False, set()
         for lines in from_start():
             are_verbatim.add(lines.is_verbatim)

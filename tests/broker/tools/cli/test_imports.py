@@ -41,12 +41,12 @@ def values(command):
 
 @pytest.mark.parametrize(
     ("options", "line", "mistake"),
-    [("--format json", '{"value": "%d"}', '{"value": 7}'), ("-K :", "key:%d", "no key")],
+    [("--format json", '{"value": "%d"}', '{"value": 7}'), ("-K :", "key:%d", "no key"), ("-K ::", "k::%d", "{a::1")],
 )
 def test_file_with_a_mistake_writes_nothing_unless_that_is_skipped(command, values, tmp_path, options, line, mistake):
     topic, file = f"mistake{len(options)}", tmp_path / "records"
     lines = [line % number for number in range(500)]
-    file.write_text("\n".join([*lines[:300], "", mistake, *lines[301:]]))
+    file.write_text("\n".join([*lines[:301], mistake, *lines[301:]]))
     command("topics", "create", topic, "--partitions", "3")
 
     error = command("produce", topic, *options.split(), "-f", str(file), code=1)
