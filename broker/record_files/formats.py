@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import StrEnum
 
 from millstream.broker.client.new_records import NewRecords
@@ -20,15 +21,24 @@ class InputFormat(StrEnum):
     AVRO_JSON = "avro-json"
 
     def read_options(
-        self, escape: str, layout: Layout | None, key_separator: str | None, encoders: Encoders
+        self,
+        escape: str,
+        layout: Layout | None,
+        key_separator: str | None,
+        encoders: Encoders,
+        warn: Callable[[str], None],
+        *,
+        keeps_blank: bool = False,
     ) -> ReadOptions:
-        """`escape` is as in `ReadOptions`. Call `check_layout` before."""
+        """The parameters are as in `ReadOptions`. Call `check_layout` before."""
         content = Content.VALUES if key_separator is None else Content.KEYS_AND_VALUES
         return ReadOptions(
             escape,
             Content.WHOLE_RECORDS if self is InputFormat.JSON else content,
             layout,
             separator_bytes(key_separator),
+            keeps_blank,
+            warn=warn,
             list_depth=encoders.value.list_depth if encoders.value else 0,
             takes_deeper_list=encoders.value is not None and encoders.value.takes_deeper_list,
         )

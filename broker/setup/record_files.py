@@ -201,7 +201,7 @@ def _parsed(
     )
     placement = Placement(partitions, Wish(file.partitioner, file.is_as_written, note, is_compacted=compacts))
     parse = placing(file.format.parser(reporter, encoders, ValueRules(file.key_separator)), placement)
-    options = file.format.read_options(_ESCAPE, file.layout, file.key_separator, encoders)._replace(warn=warn)
+    options = file.format.read_options(_ESCAPE, file.layout, file.key_separator, encoders, warn)
     count = size_bytes = 0
     try:
         for lines in read_lines(file.path, _settled(file, options), lambda: LineLimit(FILE_BYTES_MAX)):

@@ -190,7 +190,7 @@ def _records(
     if is_download:
         partitions = partitions if is_as_written else PARTITIONS_MAX
         kept = [side for side in SIDES if form.get(f"{side}_format") == AUTO and side not in foreign]
-        encoders = encoders._replace(**dict.fromkeys(kept))
+        encoders = Encoders(*[None if side in kept else getattr(encoders, side) for side in SIDES])
     reporter = Reporter(lambda _, text: warn(text), escape=None if is_meant else _ESCAPE, schema_advice=_SCHEMA_ADVICE)
     records = _read(lines, kind.parser(reporter, encoders, ValueRules(separator)), partitions)
     return records, _source_of(lines, records, encoders) if is_download else None
@@ -242,9 +242,9 @@ def _rows(records: Records) -> Iterator[NewRecord]:
 def _lines(text: bytes, form: Mapping[str, str], encoders: Encoders, warn: Warn) -> _Packed[Lines]:
     """The lines that are messages. Raises HttpError."""
     kind, file = InputFormat(form.get("format") or InputFormat.VALUE), form.get("file_name") or "the text"
-    options = kind.read_options(_ESCAPE, _layout(form, kind), form.get("key_separator") or None, encoders)
+    layout, separator = _layout(form, kind), form.get("key_separator") or None
     keeps_blank = not text.removeprefix(codecs.BOM_UTF8).lstrip().startswith((b"[", b"{"))
-    options = options._replace(keeps_blank=keeps_blank, warn=warn)
+    options = kind.read_options(_ESCAPE, layout, separator, encoders, warn, keeps_blank=keeps_blank)
     with _naming_the_line():
         if is_checked(form, "as_written"):
             return _Packed(Lines, lines_of(text, file, options.as_written()))

@@ -222,7 +222,8 @@ def produce(
     reporter = Reporter(_warning_once(), escape=None if as_written or is_other_tool else AS_WRITTEN)
     rules = ValueRules(key_separator, key, tombstones, like_kcat)
     parse = format.parser(reporter, encoders, rules)
-    options = format.read_options(AS_WRITTEN, layout, key_separator, encoders)
+    keeps_blank = tombstones or (encoders.value is not None and encoders.value.is_for_text)
+    options = format.read_options(AS_WRITTEN, layout, key_separator, encoders, warn, keeps_blank=keeps_blank)
     # Plain values cannot have a mistake.
     is_checked = any(encoders) or options.content is not Content.VALUES
     check = format.parser(Reporter(escape=reporter.escape), encoders, rules) if is_checked else None
@@ -237,8 +238,7 @@ def produce(
         options = options._replace(content=Content.KEYS_AND_VALUES)
     if is_other_tool and format is not InputFormat.JSON:
         options = options._replace(content=Content.LINES)
-    keeps_blank = tombstones or (encoders.value is not None and encoders.value.is_for_text)
-    options = options._replace(keeps_blank=keeps_blank, skipped_lines=skip_lines, warn=warn)
+    options = options._replace(skipped_lines=skip_lines)
     started_s = time.monotonic()
     with needing(client, "WRITE", topic, ["--producer", "--topic", topic]):
         _require_topic(client, topic)
