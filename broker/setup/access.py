@@ -13,7 +13,7 @@ from millstream.broker.operations.access import AccessChange, plan_access, with_
 from millstream.broker.operations.administrators import LastAdministrator
 from millstream.broker.security import Acl, AclFilter, PatternType, word_of
 from millstream.broker.setup.description import Place, Quota, Setup, SetupError, User
-from millstream.broker.setup.plan import Change, Plan, Step, refused_at
+from millstream.broker.setup.plan import Change, SetupPlan, Step, refused_at
 
 ACLS_PER_REQUEST = 1000
 
@@ -21,7 +21,7 @@ ACLS_PER_REQUEST = 1000
 PasswordCheck = Callable[[str, str, str], bool | None]
 
 
-def plan_quotas(plan: Plan, client: Client, quotas: Mapping[Entity, Quota]) -> None:
+def plan_quotas(plan: SetupPlan, client: Client, quotas: Mapping[Entity, Quota]) -> None:
     present = {comparable(entity): values for entity, values in describe_quotas(client).items()} if quotas else {}
     for entity, quota in quotas.items():
         values = present.get(comparable(entity), {})
@@ -39,7 +39,7 @@ def plan_quotas(plan: Plan, client: Client, quotas: Mapping[Entity, Quota]) -> N
         plan.add(change, partial(wish.apply, client))
 
 
-def plan_users(plan: Plan, client: Client, users: Mapping[str, User], matches: PasswordCheck) -> None:
+def plan_users(plan: SetupPlan, client: Client, users: Mapping[str, User], matches: PasswordCheck) -> None:
     """Plan the changes of users.
 
     A stored password cannot be read, so `matches` tests the wanted one. If no test is possible, the password is set
@@ -70,7 +70,7 @@ def plan_users(plan: Plan, client: Client, users: Mapping[str, User], matches: P
         )
 
 
-def plan_acls(plan: Plan, client: Client, acls: Mapping[Acl, Place]) -> None:
+def plan_acls(plan: SetupPlan, client: Client, acls: Mapping[Acl, Place]) -> None:
     """Plan the creation of missing ACLs.
 
     They are sent in as few requests as possible, because the first ACLs may revoke this client's permission to create

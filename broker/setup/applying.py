@@ -21,7 +21,7 @@ from millstream.broker.setup.description import Setup
 from millstream.broker.setup.entries import note_applied
 from millstream.broker.setup.first_records import FirstRecords
 from millstream.broker.setup.mirrors import plan_mirrors
-from millstream.broker.setup.plan import Change, Outcome, Plan, Step
+from millstream.broker.setup.plan import Change, Outcome, SetupPlan, Step
 from millstream.broker.setup.subjects import Subjects
 from millstream.broker.setup.topics import plan_groups, plan_topics, wait_for_topics
 from millstream.protocol import KafkaError
@@ -111,9 +111,9 @@ def write_records_again(
     }
     if topics:
         subjects = Subjects(setup.schemas, registry)
-        subjects.plan(Plan())  # finds their ids
+        subjects.plan(SetupPlan())  # finds their ids
         records = FirstRecords(client, subjects)
-        states, plan = plan_topics(Plan(), client, topics), Plan()
+        states, plan = plan_topics(SetupPlan(), client, topics), SetupPlan()
         states |= plan_topics(plan, client, records.without_retention(topics, states))
         for step in plan.steps:
             step.make()
@@ -129,13 +129,13 @@ def _purpose(change: Change) -> Change:
     return Change("alter", change.kind, change.name) if change.kind == "user" else change
 
 
-def _comparison(setup: Setup, target: Target) -> Callable[[], Plan]:
+def _comparison(setup: Setup, target: Target) -> Callable[[], SetupPlan]:
     client, subjects = target.client, Subjects(setup.schemas, target.registry)
     records, topics = FirstRecords(client, subjects), dict(setup.topics)
 
-    def compare() -> Plan:
+    def compare() -> SetupPlan:
         # Quotas, users and ACLs come last, because they can slow this client down or lock it out.
-        plan = Plan()
+        plan = SetupPlan()
         states = plan_topics(plan, client, topics)
         plan_groups(plan, client, setup.groups, setup.topics)
         subjects.plan(plan)

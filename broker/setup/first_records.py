@@ -29,7 +29,7 @@ from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.client.resumable_producer import counts_in_log, counts_of_leaders, write_once
 from millstream.broker.operations.retention import RETENTION
 from millstream.broker.setup.description import RecordsFile, Setting, Topic, texts_of
-from millstream.broker.setup.plan import Change, Plan
+from millstream.broker.setup.plan import Change, SetupPlan
 from millstream.broker.setup.record_files import (
     FileSummary,
     PackedRecords,
@@ -75,7 +75,7 @@ class FirstRecords:
             for topic in expired
         }
 
-    def plan(self, plan: Plan, topic: Topic, state: TopicState) -> None:
+    def plan(self, plan: SetupPlan, topic: Topic, state: TopicState) -> None:
         if topic.records is None:
             return
         records = self._read(topic.name, topic.records, state)
@@ -117,13 +117,15 @@ class FirstRecords:
         state = replace(state, present_partitions=partitions, partitions=partitions)
         by_partition: defaultdict[int, PackedRecords] = defaultdict(PackedRecords)
         records = self._read(topic.name, file, state, by_partition)
-        written = self._written(Plan(), topic, records, state)
+        written = self._written(SetupPlan(), topic, records, state)
         if written is None:
             return False
         producer_id, bytes_max = _producer_id(records), message_bytes_max(state.settings)
         return write_once(self._client, topic.name, producer_id, by_partition, written, bytes_max, records.batch_ends)
 
-    def _written(self, plan: Plan, topic: Topic, records: FileSummary, state: TopicState) -> Mapping[int, int] | None:
+    def _written(
+        self, plan: SetupPlan, topic: Topic, records: FileSummary, state: TopicState
+    ) -> Mapping[int, int] | None:
         """How many of the file's records each partition has already got. None if the topic began with other records."""
         assert topic.records is not None
         client, name, producer_id = self._client, topic.name, _producer_id(records)
@@ -173,7 +175,7 @@ def _is_for_tests(client: Client) -> bool:
     return False
 
 
-def _explain(plan: Plan, topic: str, file: RecordsFile, other_count: int, ends: Mapping[int, int]) -> None:
+def _explain(plan: SetupPlan, topic: str, file: RecordsFile, other_count: int, ends: Mapping[int, int]) -> None:
     """Add a note or a conflict to the plan that says why the file's records are not written.
 
     If a set-up has written to the topic from a different file, `other_count` is the number of records in that file.

@@ -11,7 +11,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import Declared, send_command
 from millstream.broker.operations.mirror_settings import DEFINITIONS
 from millstream.broker.setup.description import Mirror, SetupError
-from millstream.broker.setup.plan import Change, Plan, refused_at
+from millstream.broker.setup.plan import Change, SetupPlan, refused_at
 from millstream.broker.text.mirror_secrets import is_secret
 from millstream.broker.wire.mirror_commands import DeclareMirror
 from millstream.protocol.api_keys import PrivateApiKey
@@ -19,7 +19,7 @@ from millstream.protocol.api_keys import PrivateApiKey
 _ADDRESS, _DIRECTION = "bootstrap.servers", "mirror.direction"
 
 
-def plan_mirrors(plan: Plan, client: Client, mirrors: Mapping[str, Mirror], *, checks_now: bool) -> None:
+def plan_mirrors(plan: SetupPlan, client: Client, mirrors: Mapping[str, Mirror], *, checks_now: bool) -> None:
     """`checks_now`: see `DeclareMirror`."""
     for name, mirror in mirrors.items():
         if PrivateApiKey.MIRRORS not in client.any().api_versions:

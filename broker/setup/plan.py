@@ -6,8 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from millstream.broker.operations.plan import Consent
-from millstream.broker.operations.plan import Plan as Operation
+from millstream.broker.operations.plan import Consent, Plan
 from millstream.broker.setup.description import Place, SetupError
 from millstream.protocol import ErrorCode, KafkaError
 
@@ -88,7 +87,7 @@ class Step:
 
 
 @dataclass(slots=True)
-class Plan:
+class SetupPlan:
     """The steps that apply a set-up. Making a plan changes nothing."""
 
     steps: list[Step] = field(default_factory=list)
@@ -104,7 +103,7 @@ class Plan:
         self.steps.append(Step(change, make))
 
 
-def obtain_consent(plan: Plan, operation: Operation, about: str, *, is_accepted: bool = False) -> bool:
+def obtain_consent(plan: SetupPlan, operation: Plan, about: str, *, is_accepted: bool = False) -> bool:
     """Whether a set-up may apply `operation`. If so, its sentences are added to `plan`, after `about`.
 
     Nobody can be asked, so a file goes on like a script."""

@@ -21,7 +21,7 @@ from millstream.broker.schemas.values.encoding import Encoder
 from millstream.broker.schemas.values.registry_lookups import asking, result_of
 from millstream.broker.schemas.values.schemas import ValueSchema, find_references
 from millstream.broker.setup.description import RecordsFile, SetupError, Subject, suggestion
-from millstream.broker.setup.plan import Change, Plan
+from millstream.broker.setup.plan import Change, SetupPlan
 
 # The placeholder id with which records are encoded for checking while their schema is not registered yet.
 NO_ID = 0
@@ -47,7 +47,7 @@ class Subjects:
         # The subjects that had no version when their first step was planned.
         self._new: set[str] = set()
 
-    def plan(self, plan: Plan) -> None:
+    def plan(self, plan: SetupPlan) -> None:
         for subject in self._subjects.values():
             is_level_new = self._plan_level(plan, subject)
             if self._find(subject):
@@ -104,7 +104,7 @@ class Subjects:
         except ValueError as error:
             raise SetupError(subject.place, str(error)) from None
 
-    def _plan_level(self, plan: Plan, subject: Subject) -> bool:
+    def _plan_level(self, plan: SetupPlan, subject: Subject) -> bool:
         path = f"/config/{quoted(subject.name)}"
         if subject.compatibility is None:
             return False

@@ -16,7 +16,7 @@ from millstream.broker.config.topic_configs import REMOVED_TOPIC_SETTINGS, TOPIC
 from millstream.broker.operations.settings import SettingsChange, plan_settings
 from millstream.broker.operations.topics import BROKER_DEFAULT, Growth, NewTopic, NewTopics, plan_growth
 from millstream.broker.setup.description import Group, Setup, SetupError, Topic, suggestion, texts_of
-from millstream.broker.setup.plan import Change, HeldBack, Plan, obtain_consent, refused_at
+from millstream.broker.setup.plan import Change, HeldBack, SetupPlan, obtain_consent, refused_at
 from millstream.broker.text.printing import count_text
 from millstream.broker.text.topic_names import SCHEMAS
 from millstream.protocol import ErrorCode, KafkaError
@@ -56,7 +56,7 @@ def accepting_loss(setup: Setup) -> Setup:
     return replace(setup, topics={name: replace(topic, accepts_loss=True) for name, topic in setup.topics.items()})
 
 
-def plan_topics(plan: Plan, client: Client, topics: Mapping[str, Topic]) -> dict[str, TopicState]:
+def plan_topics(plan: SetupPlan, client: Client, topics: Mapping[str, Topic]) -> dict[str, TopicState]:
     check_collisions(topics)
     existing = _existing(client, list(topics)) if topics else {}
     wanted = [name for name in existing if topics[name].settings or topics[name].records]
@@ -99,7 +99,7 @@ def _settings_of_new(topic: Topic) -> dict[str, str]:
     return ({"cleanup.policy": "compact"} if topic.name == SCHEMAS else {}) | texts_of(topic.settings)
 
 
-def _plan_new(plan: Plan, new: NewTopics, topic: Topic) -> TopicState:
+def _plan_new(plan: SetupPlan, new: NewTopics, topic: Topic) -> TopicState:
     settings = _settings_of_new(topic)
     plan.partition_counts[topic.name] = topic.partitions.number if topic.partitions else 1
     state = TopicState(0, plan.partition_counts[topic.name], settings)
@@ -122,7 +122,7 @@ def _plan_new(plan: Plan, new: NewTopics, topic: Topic) -> TopicState:
 
 
 def _plan_existing(
-    plan: Plan, client: Client, topic: Topic, found: MetadataResponseTopic, described: Described
+    plan: SetupPlan, client: Client, topic: Topic, found: MetadataResponseTopic, described: Described
 ) -> TopicState:
     changed = _plan_settings(plan, client, topic, described)
     present = len(found.partitions)
@@ -210,7 +210,7 @@ def wait_for_topics(client: Client, topics: Mapping[str, int]) -> None:
 # --- settings ------------------------------------------------------------------------------------------------------
 
 
-def plan_groups(plan: Plan, client: Client, groups: Mapping[str, Group], topics: Collection[str]) -> None:
+def plan_groups(plan: SetupPlan, client: Client, groups: Mapping[str, Group], topics: Collection[str]) -> None:
     """Plan the settings of groups. `topics` are those of the file."""
     names = [name for name, group in groups.items() if group.settings]
     described = describe_many_configs(client, ResourceType.GROUP, names)
@@ -222,7 +222,7 @@ def plan_groups(plan: Plan, client: Client, groups: Mapping[str, Group], topics:
             plan.notes.append(f"{queue.place}: there is no topic {queue.value} yet{suggestion(queue.value, topics)}")
 
 
-def _plan_settings(plan: Plan, client: Client, owner: Topic | Group, described: Described) -> dict[str, str]:
+def _plan_settings(plan: SetupPlan, client: Client, owner: Topic | Group, described: Described) -> dict[str, str]:
     """Plan the settings of a topic or group. Returns those that change.
 
     A value that only equals the broker's default is set, too: the default can change."""

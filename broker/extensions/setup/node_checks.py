@@ -20,7 +20,7 @@ from millstream.broker.operations.site_schemas import why_refused
 from millstream.broker.schemas.parsing import supported_types
 from millstream.broker.setup import Setup, SetupError, read_setup, topics_from_variable
 from millstream.broker.setup.description import Group, Place, Quota, Setting, Subject, Topic, texts_of
-from millstream.broker.setup.plan import Plan
+from millstream.broker.setup.plan import SetupPlan
 from millstream.broker.setup.reader import PARTITIONS_MAX
 from millstream.broker.setup.record_files import check_lines, read_records
 from millstream.broker.setup.subjects import EmptyRegistry, Subjects
@@ -148,7 +148,7 @@ def _checked_subjects(schemas: Mapping[str, Subject]) -> Subjects | None:
     if any(referred not in schemas for each in schemas.values() for referred in each.references.values()):
         return None
     subjects = Subjects(schemas, EmptyRegistry())
-    subjects.plan(Plan())
+    subjects.plan(SetupPlan())
     return subjects
 
 
