@@ -27,6 +27,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.node.start_checks import KAFKAS_NAMES
 from millstream.broker.platform.data_directory import BACKUP_LOCK_FILE, CLAIM_FILE, DirectoryInUse, require_writable
+from millstream.broker.tools.cli.announcement import RUN_DIRECTORY
 from millstream.broker.tools.cli.image.claims import claim, directory_of, name_of_node
 
 # A volume on one of these paths is meant for Kafka's data, so it outranks one on /data.
@@ -230,9 +231,13 @@ def _mount_points(root: Path) -> dict[Path, _Mount]:
 
 
 def _file_names(volume: Path) -> list[str]:
-    """The names of the first files at any depth. Hidden ones, such as .gitkeep, do not count."""
-    directories = islice(os.walk(volume), DIRECTORIES_SEARCHED_MAX)
-    return [name for _, _, files in directories for name in files if not name.startswith(".")]
+    """The names of the first files at any depth. Hidden ones, such as .gitkeep, and a node's .run do not count."""
+    names = []
+    for _, directories, files in islice(os.walk(volume), DIRECTORIES_SEARCHED_MAX):
+        if RUN_DIRECTORY in directories:
+            directories.remove(RUN_DIRECTORY)
+        names += [name for name in files if not name.startswith(".")]
+    return names
 
 
 def _is_backup(volume: Path) -> bool:

@@ -11,6 +11,7 @@ from style.source_files import ROOT
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import ConfigError, load_config
 from millstream.broker.platform.data_directory import DirectoryLock
+from millstream.broker.tools.cli.announcement import ANNOUNCEMENT_FILE, RUN_DIRECTORY
 from millstream.broker.tools.cli.health import PORT_FILE
 from millstream.broker.tools.cli.image.defaults import plan_start
 from millstream.broker.tools.cli.image.properties import STOCK_FILE
@@ -413,6 +414,14 @@ def test_volume_below_a_path_for_data_is_used_and_stays_in_use(container, volume
     container.mount("kafka")
     container.start()
     assert container.directory == f"{volume}/millstream"
+
+
+def test_volume_stays_in_use_after_its_visible_files_were_deleted(container):
+    container.mount("kafka/broker-1")
+    for name in (".lock", ".backup.lock", f"{RUN_DIRECTORY}/{ANNOUNCEMENT_FILE}"):  # what `rm -r millstream/*` leaves
+        container.write(f"kafka/broker-1/millstream/{name}", "")
+    container.start()
+    assert container.directory == "kafka/broker-1/millstream"
 
 
 def test_volume_below_a_path_for_data_does_not_outrank_one_on_such_a_path(container):
