@@ -1,4 +1,4 @@
-"""Health fails while a start holds an entry of its set-up file back."""
+"""Health fails with `setup_held_back` while a start holds an entry of its set-up file back."""
 
 import shlex
 
