@@ -5,7 +5,8 @@ have destroyed. Whenever the fleet has settled, these rules hold:
 
 - The centre has no record twice.
 - It has every record of a site's history, unless an event has excused that record, and the site has deleted it.
-- LOST counts the records of the history that the centre lacks.
+- LOST counts the records of the history that the centre lacks. The exception is a disk that was cloned or restored,
+  and has deleted such records: it cannot compare them with what the centre has at their offsets.
 """
 
 import random
@@ -112,9 +113,8 @@ class Disk:
     def __init__(self):
         # The values of each partition, by offset.
         self.history = {partition: [] for partition in PARTITIONS}
-        # False once the disk may have lost records that it cannot compare with the centre. LOST can then be higher.
-        self.counts_exactly = True
-        self.has_deleted_unsent = False
+        # Whether another copy of the disk has written other records at the same offsets.
+        self.has_forked = False
 
 
 class Site:
@@ -215,7 +215,7 @@ class Fleet(ExitStack):
         site.node.kill()
         _copy(site.image, site.node.data_directory)
         site.disk = deepcopy(site.imaged_disk)
-        site.disk.counts_exactly &= not site.disk.has_deleted_unsent
+        site.disk.has_forked = True
         self._start(site)
 
     def replace_disk(self, site):
@@ -238,10 +238,6 @@ class Fleet(ExitStack):
         with connected(site.node.bootstrap) as client:
             delete_records(client, {partition: len(values)})
         self._excused.update(values)
-        site.disk.has_deleted_unsent = True
-        site.disk.counts_exactly &= not any(
-            other is not site and self._share_records(site, other) for other in self.sites
-        )
 
     # --- events of the centre ---
 
@@ -308,14 +304,16 @@ class Fleet(ExitStack):
             if [partitions[each].lag for each in PARTITIONS if each in partitions] != [0] * len(PARTITIONS):
                 yield f"{site.name} has a backlog: {status}"
                 continue
-            if missing := site.kept() - arrived.keys():
+            kept = site.kept()
+            if missing := kept - arrived.keys():
                 yield f"{site.name} does not send {sorted(missing)}"
             for partition, values in site.disk.history.items():
                 lacking = set(values) - arrived.keys() - self._at_former_centre
                 lost = partitions[partition].lost_records
                 if lacking - self._excused:
                     yield f"{site.name} has dropped {sorted(lacking - self._excused)}"
-                if lost < len(lacking) or (lost > len(lacking) and site.disk.counts_exactly):
+                is_comparable = not site.disk.has_forked or self._excused.isdisjoint(set(values) - kept)
+                if is_comparable and lost != len(lacking):
                     yield f"{site.name} counts {lost} lost records of {partition}, instead of {sorted(lacking)}"
 
     def _stored(self, read_committed=True):
@@ -365,10 +363,8 @@ class Fleet(ExitStack):
         site = Site(self._folder(), name)
         if original is not None:
             _copy(original.node.data_directory, site.node.data_directory)
+            original.disk.has_forked = True
             site.disk = deepcopy(original.disk)
-            site.disk.counts_exactly = original.disk.counts_exactly = (
-                site.disk.counts_exactly and not site.disk.has_deleted_unsent
-            )
         self._start(site)
         self.callback(lambda: site.node.is_running and site.node.kill())
         self.sites.append(site)
