@@ -12,6 +12,7 @@ Only the whole file counts, so it must be one that can be read again:
 
 from __future__ import annotations
 
+import codecs
 import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -32,6 +33,7 @@ from millstream.broker.record_files.lines import (
     ReadOptions,
     WrongFormat,
     holds_for_all_lines,
+    plain_lines,
 )
 from millstream.broker.record_files.readers import (
     documents_of,
@@ -63,7 +65,8 @@ def settled(parts: Callable[[], Iterator[bytes]], file: str | None, options: Rea
     if holds_for_all_lines(chunks(), partial(_are_single_objects, options.key_separator)):
         return options._replace(content=Content.LINES)
     if (for_objects := _for_objects(chunks(), options)) is not None:
-        return for_objects
+        # If only blank lines are unusual, the reader of lines skips them, and says so.
+        return options if for_objects.layout and _has_object_in_each_line(chunks(), options) else for_objects
     as_rows, as_lines = choose.format(Layout.CSV), choose.format(Layout.LINES)
     if has_returns_as_ends(chunks(), Layout.CSV)[0]:
         advice = f"If they are rows of a table, {as_rows}. If each is meant as a record, {as_lines}"
@@ -106,6 +109,11 @@ def _for_objects(chunks: Chunks, options: ReadOptions) -> ReadOptions | None:
         return None
     # If each line is an object, the JSON need not be parsed again.
     return options._replace(content=Content.LINES) if is_verbatim else options._replace(layout=Layout.JSON)
+
+
+def _has_object_in_each_line(chunks: Chunks, options: ReadOptions) -> bool:
+    texts = (text for lines in plain_lines(chunks, LineLimit) for text in _used(lines, options))
+    return are_objects(text.removeprefix(codecs.BOM_UTF8) for text in texts)
 
 
 def _first_row_of_several_lines(chunks: Callable[[], Chunks], file: str | None, options: ReadOptions) -> int:

@@ -212,7 +212,7 @@ def warnings(file):
 @pytest.mark.parametrize(
     ("text", "found", "skipped"),
     [
-        ("{}\n\n \n\ufeff[]\n\n", [b"{}", b"[]"], ["line 2: skipped 3 blank lines"]),
+        ("{}\n\n \n\ufeff{}\n\n", [b"{}", b"{}"], ["line 2: skipped 3 blank lines"]),
         ("a\n\nb\n \n", [b"a", b"", b"b"], ["line 4: skipped 1 blank line"]),
         ("1%\r9%\r\n", [b"1%\r9%"], []),
     ],
