@@ -42,6 +42,8 @@ _QUESTIONS = frozenset(
     for key in (*ApiKey, *PrivateApiKey)
     if key.name.startswith("LIST_") or "DESCRIBE" in key.name or key is PrivateApiKey.MIRRORS
 )
+# This is how a command such as `apply` finds out whether a topic exists.
+_MISSING_TOPIC = (ApiKey.METADATA, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 _TOO_LARGE = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
 # The fields in which responses name what an error is about.
 _SUBJECTS = {
@@ -149,6 +151,6 @@ class Activity:
     ) -> None:
         if not 0 < len(name) <= NAME_LENGTH_MAX:
             resource, name = None, ""
-        if self.is_final or (self.is_command and api_key in _QUESTIONS):
+        if self.is_final or (self.is_command and (api_key in _QUESTIONS or (api_key, code) == _MISSING_TOPIC)):
             return
         self.failure = Failure(self._now_ms(), api_key, code, resource, name, reason, self.claimed_user is not None)

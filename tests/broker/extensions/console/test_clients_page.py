@@ -85,10 +85,13 @@ def test_page_refreshes_filters_by_parts_of_names_and_sorts(node):
     assert "In is what a client has sent" in text_of(node.console.page("/clients"))
 
 
-def test_successful_commands_leave_no_error_and_have_the_version_of_their_release(node, output):
+def test_successful_commands_leave_no_error_and_have_the_version_of_their_release(node, output, tmp_path):
+    (tmp_path / "setup.yaml").write_text("topics: {declared: }")
+    output("apply", str(tmp_path / "setup.yaml"))
     node.create("jobs", "A")
     output("groups", "reset-offsets", "workers", "--share", "--topic", "jobs", "--to-earliest", "--execute")
     output("groups", "describe", "workers")
+    output("export")
 
     [row] = [row for row in json.loads(output("clients", "--json")) if row["client_id"] == "millstream-cli"]
 
