@@ -74,6 +74,8 @@ def plain_number(text: str, unit: str) -> int | None:
     found = _AMOUNT.fullmatch(text.strip().lower()) if len(text) <= AMOUNT_CHARACTERS_MAX else None
     if found is None:
         return None
+    if unit in _OF_SETTINGS and found[2] == "m" and "M" in text:  # a month or a minute
+        return None
     factor = Fraction(1)
     if found[2]:
         named = _factor(found[2], unit)
