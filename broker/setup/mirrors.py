@@ -11,7 +11,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import Declared, send_command
 from millstream.broker.operations.mirror_settings import DEFINITIONS
 from millstream.broker.setup.description import Mirror, SetupError
-from millstream.broker.setup.plan import Change, SetupPlan, refused_at
+from millstream.broker.setup.plan import Change, HeldMirrorSetting, SetupPlan, refused_at
 from millstream.broker.text.mirror_secrets import is_secret
 from millstream.broker.wire.mirror_commands import DeclareMirror
 from millstream.protocol.api_keys import PrivateApiKey
@@ -29,6 +29,7 @@ def plan_mirrors(plan: SetupPlan, client: Client, mirrors: Mapping[str, Mirror],
             found = send_command(client, replace(command, dry_run=True), Declared)
         if found.conflict:
             plan.conflicts.append(f"{mirror.place}: mirror {name} stays as it is: {found.conflict}")
+            plan.held_back += [HeldMirrorSetting(name, key, text) for key, text in mirror.texts.items()]
         elif found.changed or found.former_name:
             renamed = [f"renamed from {found.former_name}"] if found.former_name else []
             detail = ", ".join([*renamed, *_described(mirror.texts, found.changed)])

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from typing import TypeAlias
 
 from millstream.broker.operations.plan import Consent, Plan
 from millstream.broker.setup.description import Place, SetupError
@@ -56,12 +57,28 @@ class HeldBack:
         return "topic", self.topic, "setting", self.setting
 
 
+@dataclass(frozen=True, slots=True)
+class HeldMirrorSetting:
+    """A setting of a mirror that stays as it is, because one of its entries is fixed since its creation."""
+
+    mirror: str
+    setting: str
+    value: str = field(repr=False)
+
+    @property
+    def key(self) -> tuple[str, ...]:
+        return "mirror", self.mirror, "setting", self.setting
+
+
+HeldEntry: TypeAlias = HeldBack | HeldMirrorSetting
+
+
 @dataclass(slots=True)
 class Outcome:
     """The result of planning or applying a set-up.
 
     `conflicts` name what the file asks for and no change can reach, such as fewer partitions.
-    `held_back` are those of them that the user can accept.
+    `held_back` are the entries among them that wait for a decision of the user.
 
     `notes` are for people, and mean no failure: for example that a password could not be compared.
     `warnings` are notes that need attention. `losses` say what the changes lose or put at risk."""
@@ -70,7 +87,7 @@ class Outcome:
     conflicts: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
-    held_back: list[HeldBack] = field(default_factory=list)
+    held_back: list[HeldEntry] = field(default_factory=list)
     losses: list[str] = field(default_factory=list)
 
 
@@ -96,7 +113,7 @@ class SetupPlan:
     conflicts: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
-    held_back: list[HeldBack] = field(default_factory=list)
+    held_back: list[HeldEntry] = field(default_factory=list)
     losses: list[str] = field(default_factory=list)
 
     def add(self, change: Change, make: Callable[[], object]) -> None:

@@ -28,7 +28,7 @@ from millstream.broker.metadata.applied_setups import key_digest
 from millstream.broker.metadata.rebuilt import is_rebuilt
 from millstream.broker.setup.description import Setting, Setup, Subject, Topic
 from millstream.broker.setup.entries import Key, acl_key, digests_of, entries_of, quota_key, report_entries
-from millstream.broker.setup.plan import HeldBack
+from millstream.broker.setup.plan import HeldEntry
 from millstream.broker.text.state_topics import STATE_OF
 from millstream.protocol import KafkaError
 from millstream.protocol.messages.internal import SetupEntry
@@ -112,7 +112,7 @@ class AppliedSetup:
         }
         return Setup(topics, groups, self._schema_changes(topics), users, acls, quotas, mirrors)
 
-    def store(self, client: Client, *, without_records: Collection[str], held_back: Collection[HeldBack] = ()) -> None:
+    def store(self, client: Client, *, without_records: Collection[str], held_back: Collection[HeldEntry] = ()) -> None:
         """Note that the changes are applied, except for the seed data of these topics and the entries `held_back`."""
         left_out = {("topic", name, "records") for name in without_records} | {entry.key for entry in held_back}
         self._store(client, self._wanted - left_out)

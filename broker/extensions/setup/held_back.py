@@ -1,5 +1,7 @@
 """The entries of a node's set-up file that its start has held back, because they would delete records or move keys.
 
+A mirror's entry is held back as a whole if it changes what cannot be changed, such as the prefix.
+
 The cluster then does not do what the file says, and its old settings can delete what the file was meant to keep. So
 health fails until an operator has decided. Such an entry is not noted as applied, so every start finds it again.
 """
@@ -12,9 +14,9 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from millstream.broker.config.topic_configs import TOPIC_DEFINITIONS
 from millstream.broker.health.findings import Finding, Kind, Severity
-from millstream.broker.metadata import MetadataImage
+from millstream.broker.metadata import MetadataImage, name_some
 from millstream.broker.metadata.applied_setups import key_digest
-from millstream.broker.setup.plan import HeldBack
+from millstream.broker.setup.plan import HeldBack, HeldEntry, HeldMirrorSetting
 
 _OR_REMOVE = "If the file is wrong, correct it, and restart the brokers that have it."
 
@@ -22,9 +24,10 @@ _OR_REMOVE = "If the file is wrong, correct it, and restart the brokers that hav
 class HeldBackEntries:
     """`image` is the metadata from before the start held the `entries` of the file at `path` back."""
 
-    def __init__(self, path: str, entries: Sequence[HeldBack], image: MetadataImage) -> None:
+    def __init__(self, path: str, entries: Sequence[HeldEntry], image: MetadataImage) -> None:
         self._path = os.path.abspath(path)
-        self._noted_at_start = {entry: _noted_value(entry, image) for entry in entries}
+        self._noted_at_start = {entry: _noted_value(entry, image) for entry in entries if isinstance(entry, HeldBack)}
+        self._of_mirrors = [entry for entry in entries if isinstance(entry, HeldMirrorSetting)]
 
     def findings(self, image: MetadataImage) -> Iterator[Finding]:
         waiting = [entry for entry in self._noted_at_start if self._still_waits(entry, image)]
@@ -42,6 +45,14 @@ class HeldBackEntries:
                 "",
                 counts,
             )
+        if mirrors := sorted({entry.mirror for entry in self._of_mirrors if _differs(entry, image)}):
+            yield Finding(
+                Kind.SETUP_HELD_BACK,
+                Severity.WARNING,
+                f"Mirrors keep their old settings, because the set-up file changes what is fixed: {name_some(mirrors)}",
+                f"{_OR_REMOVE} Otherwise delete the mirror, and apply the file again. This command shows the reason:",
+                command=f"millstream apply {shlex.quote(self._path)} --dry-run",
+            )
 
     def _still_waits(self, entry: HeldBack, image: MetadataImage) -> bool:
         """False once the topic has the value or is deleted, or `apply` has applied another value."""
@@ -53,6 +64,11 @@ class HeldBackEntries:
         present = image.topic_configs(entry.topic).get(entry.setting)
         parse = TOPIC_DEFINITIONS[entry.setting].parse
         return present is None or parse(present) != parse(entry.value)
+
+
+def _differs(entry: HeldMirrorSetting, image: MetadataImage) -> bool:
+    mirror = image.mirrors.get(entry.mirror)
+    return mirror is not None and mirror.settings.get(entry.setting) != entry.value
 
 
 def _noted_value(entry: HeldBack, image: MetadataImage) -> bytes | None:

@@ -46,7 +46,7 @@ from millstream.broker.network import Address, Dispatcher
 from millstream.broker.security import SCRAM_MECHANISMS, credential_of, salt_password
 from millstream.broker.setup import Change, Setup, SetupError
 from millstream.broker.setup.applying import Target, make_changes, plan_setup
-from millstream.broker.setup.plan import HeldBack
+from millstream.broker.setup.plan import HeldEntry
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError
 
 if TYPE_CHECKING:
@@ -85,7 +85,7 @@ class NodeSetup:
         self._address = endpoints[self._connections.name]
         self._registry = None if registry is None else OwnRegistry(self._connections, registry)
         # The thread of each attempt adds to it, while the event loop waits.
-        self._held_back: set[HeldBack] = set()
+        self._held_back: set[HeldEntry] = set()
         self._waiting: HeldBackEntries | None = None
 
     def findings(self) -> Iterator[Finding]:

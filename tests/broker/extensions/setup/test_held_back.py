@@ -90,3 +90,17 @@ def test_cluster_is_healthy_with_harmless_entries_manual_changes_and_more_partit
     restart(node, file, text.replace("partitions: 1", "partitions: 2"))
 
     assert health(node, capfd)[0] == 0
+
+
+def test_health_fails_only_while_the_file_changes_what_a_mirror_cannot_change(tmp_path, node, file, capfd):
+    def is_held_back_with(keys):
+        restart(node, file, f"mirrors: {{up: {{to: '{target.bootstrap}', {keys}}}}}")
+        return "Mirrors keep their old settings" in health(node, capfd)[1]
+
+    with ThreadNode(tmp_path / "target") as target:
+        assert not is_held_back_with("topics: customers, prefix: x.")
+        assert is_held_back_with("topics: [customers, orders], prefix: y.")
+        assert is_held_back_with("topics: [customers, orders], prefix: y.")
+        assert not is_held_back_with("topics: [customers, orders], prefix: x.")
+
+    assert node.services.metadata.image.mirrors["up"].settings["topics.include"] == "customers,orders"
