@@ -87,7 +87,7 @@ class DurableNode:
 
     def join_or_start(self) -> RunningNode:
         """Returns when the node is ready. Raises ClientError, ConfigError, UnusableDirectory and OSError."""
-        settings = {"listeners": "PLAINTEXT://127.0.0.1:0", **self._given, "log.dirs": str(self._directory)}
+        settings = {"listeners": "PLAINTEXT://127.0.0.1:0", **self._given, "log.dirs": _as_log_dirs(self._directory)}
         if self._port and "," in settings["listeners"]:
             raise ClientError("port cannot be used with several listeners: set their ports in the setting listeners")
         if self._port:
@@ -107,7 +107,7 @@ class DurableNode:
         settings |= self._reserve_ports(config, settings["listeners"])
         lines = [f"{key}={escape_value(value)}\n" for key, value in settings.items()]
         write_private(self._files / "node.properties", "".join(lines))
-        self._running = self._describe(BrokerConfig.from_properties(settings))
+        self._running = self._describe(settings)
         self._start(loads_program=sys.platform == "darwin")
         self.is_own = True
         return self._running
@@ -203,7 +203,8 @@ class DurableNode:
     def _hold(self, reservation: Reservation) -> int:
         return self._held.enter_context(closing(reservation)).port
 
-    def _describe(self, config: BrokerConfig) -> RunningNode:
+    def _describe(self, settings: Mapping[str, str]) -> RunningNode:
+        config = BrokerConfig.from_properties(settings)
         endpoints = config.advertised_endpoints({each.name: each.port for each in config.listeners})
         console = registry = ""
         if config.admin_port > 0:
@@ -212,7 +213,7 @@ class DurableNode:
             uses_tls = config.schema_registry_ssl_enable
             registry = _url(config.schema_registry_host, config.schema_registry_port, uses_tls=uses_tls)
         addresses = [host_and_port(*endpoint) for endpoint in endpoints.values()]
-        node = describe_node(config, addresses, console=console, registry=registry, given=self._given)
+        node = describe_node(config, addresses, console=console, registry=registry, given={**settings, **self._given})
         return replace(node, owner=self._owner, setup_digest=setup_digest(config.setup_file))
 
     def _start(self, *, loads_program: bool) -> None:
@@ -261,6 +262,16 @@ class DurableNode:
         now = logging.Formatter().formatTime(logging.makeLogRecord({}))
         with suppress(OSError), open(self._files / LOG_FILE, "a", encoding="utf-8", errors="replace") as log:
             log.write(f"{now} ERROR   millstream.open: {message}\n")
+
+
+def _as_log_dirs(directory: Path) -> str:
+    """The setting is a list, so it cannot have a comma. A relative path avoids those of the working directory."""
+    if "," not in str(directory):
+        return str(directory)
+    relative = os.path.relpath(directory)
+    if "," in relative:
+        raise ClientError(f"the path of a data directory cannot have a comma: choose another one than {directory}")
+    return os.path.join(os.curdir, relative)
 
 
 def _try_to_lock(descriptor: int) -> bool:

@@ -54,6 +54,7 @@ def main() -> NoReturn:
     # A loaded host has the environment of an earlier call.
     os.environ.clear()
     os.environ.update(first["environment"])
+    os.environ.pop("NOTIFY_SOCKET", None)  # the program tells systemd when it is ready or stops, and not its nodes
     time.tzset()
     try:
         if first["is_durable"]:
@@ -82,6 +83,15 @@ class _Owner:
         self.deletes_data: bool = self.first_request["is_temporary"]
         self._pid: int = self.first_request["owner"]
         self._is_parent = parent == self._pid
+        self._got_sigterm = False
+
+    def end_at_sigterm(self) -> None:
+        """Treat SIGTERM like the end of the program, so that temporary data is still deleted."""
+
+        def note(*_: object) -> None:
+            self._got_sigterm = True
+
+        signal.signal(signal.SIGTERM, note)
 
     def next_request(self) -> dict[str, Any] | None:
         """Wait for a request. Returns None if the program closes its nodes, or has ended."""
@@ -110,7 +120,7 @@ class _Owner:
             self._answers.flush()
 
     def _has_ended(self) -> bool:
-        return has_ended(self._pid) or (self._is_parent and os.getppid() != self._pid)
+        return self._got_sigterm or has_ended(self._pid) or (self._is_parent and os.getppid() != self._pid)
 
 
 def _run_durable_node(owner: _Owner) -> None:
@@ -121,6 +131,7 @@ def _run_durable_node(owner: _Owner) -> None:
             running = node.join_or_start()
         except OSError as error:
             raise ClientError(os_error_text(error)) from None
+        owner.end_at_sigterm()  # not earlier, because the forked node would inherit the handler
         owner.answer(first, {"running": asdict(running), "is_own": node.is_own, "warnings": node.warnings})
         if node.is_own:
             gc.enable()  # this process may run for months

@@ -148,7 +148,12 @@ def _serve(config: BrokerConfig, ready_writer: int, parent_reader: int) -> None:
 
         try:
             node_count = max(1, len(config.controller_quorum_voters))
-            status = run_node(config, on_ready=lambda node: _report_ready(ready_writer), process_count=node_count)
+            status = run_node(
+                config,
+                on_ready=lambda node: _report_ready(ready_writer),
+                on_stopping=_ignore_further_sigterms,
+                process_count=node_count,
+            )
         except (UnusableDirectory, ClientError, ConfigError, StorageError, OSError) as error:
             reason = os_error_text(error) if isinstance(error, OSError) else str(error)
             logger.error("%s", reason)
@@ -174,6 +179,12 @@ def _close_all_except(*kept: int) -> None:
 
 def _report_ready(ready_writer: int) -> None:
     os.write(ready_writer, READY)
+
+
+def _ignore_further_sigterms(_: signal.Signals) -> None:
+    """A service manager sends SIGTERM to all processes of a service. The one that follows from the parent's end must
+    not interrupt the clean stop."""
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
 
 
 def _stop_when_parent_exits(parent_reader: int) -> None:

@@ -2,13 +2,14 @@
 
 import asyncio
 import os
+import select
 import signal
 import socket
 import subprocess
 import sys
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import pytest
 from support.processes.broker_process import BrokerProcess
@@ -48,8 +49,10 @@ def is_alive(pid):
     return os.path.exists(f"/proc/{pid}")
 
 
-def test_folder_keeps_its_records_groups_and_ports(tmp_path):
-    with millstream.open(tmp_path / "new/kafka", settings={"group.initial.rebalance.delay.ms": 0}) as first:
+def test_folder_keeps_its_records_groups_and_ports(tmp_path, monkeypatch):
+    (tmp_path / "Acme, Inc").mkdir()
+    monkeypatch.chdir(tmp_path / "Acme, Inc")
+    with millstream.open("new/kafka", settings={"group.initial.rebalance.delay.ms": 0}) as first:
         first.produce("orders", ["tea"])
         reader = consumer(first.bootstrap, group_id="billing")
         reader.subscribe(["orders"])
@@ -62,7 +65,7 @@ def test_folder_keeps_its_records_groups_and_ports(tmp_path):
     with pytest.raises(millstream.ClusterError, match="this broker is closed"):
         first.topics()
 
-    with millstream.open(tmp_path / "new/kafka") as second:
+    with millstream.open(first.directory) as second:
         assert (second.bootstrap, second.console) == (first.bootstrap, first.console)
         assert values(second, "orders") == [b"tea"]
         second.wait_until_consumed("billing", "orders")
@@ -112,6 +115,14 @@ def test_other_values_are_named_without_secrets(opened):
     assert "secret" not in (opened.directory / ".run/node.json").read_text()
 
 
+def test_ports_that_were_chosen_for_the_folder_count_as_its_settings(opened):
+    console_port = opened.console.rpartition(":")[2]
+    with millstream.open(opened.directory, settings={"admin.port": console_port}) as same:
+        assert same is opened
+    with pytest.raises(millstream.ClusterError, match=rf"admin\.port is {console_port}, and not -1"):
+        millstream.open(opened.directory, settings={"admin.port": -1})
+
+
 def test_changed_setup_file_is_not_ignored(opened):
     setup = opened.directory.parent / "setup.yaml"
     former = setup.read_text()
@@ -145,6 +156,30 @@ def test_node_that_was_stopped_by_a_signal_stays_down_until_the_next_call(tmp_pa
 
     with millstream.open(tmp_path) as second:
         assert (second.bootstrap, second.topics()) == (first.bootstrap, [])
+
+
+def test_broker_in_a_systemd_service_notifies_nobody_and_stops_cleanly_at_two_sigterms(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("NOTIFY_SOCKET", "notify")
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind("notify")
+        with millstream.open("data") as broker, socket.create_connection(("127.0.0.1", port_of(broker))) as connection:
+            broker.produce("orders", "tea")
+            node = node_pid(broker.directory)
+            os.kill(node, signal.SIGTERM)
+            assert connection.recv(1) == b""  # the stop has begun
+            with suppress(ProcessLookupError):
+                os.kill(node, signal.SIGTERM)
+
+        assert (broker.directory / ".kafka_cleanshutdown").exists()
+        assert select.select([manager], [], [], 0)[0] == []
+
+
+def test_temporary_data_is_deleted_if_the_host_gets_sigterm():
+    with millstream.open() as broker:
+        broker._host._process.terminate()
+        wait_until(broker._host.has_ended)
+        assert not broker.directory.exists()
 
 
 def test_folder_that_was_deleted_gets_a_new_broker(tmp_path):
@@ -214,9 +249,22 @@ def test_refused_calls_say_why_and_change_nothing(tmp_path):
     for folder in ("cluster/node-1", "several/processes/1"):
         (tmp_path / folder).mkdir(parents=True)
     (tmp_path / "cluster/cluster.json").touch()
+    controller = {
+        "process.roles": "controller",
+        "listeners": "CONTROLLER://127.0.0.1:1",
+        "controller.listener.names": "CONTROLLER",
+        "controller.quorum.voters": "1@127.0.0.1:1",
+    }
+    with pytest.raises(millstream.ClusterError, match="the path is empty"):
+        millstream.open("")
     for name, arguments, reason in [
         ("new", {"settings": {"num.partitions": "many"}}, "num.partitions=many is not valid"),
         ("new", {"settings": {"log.dirs": "other"}}, "remove the setting log.dirs"),
+        ("new", {"settings": {"port": 9092}}, "port is not a broker setting"),
+        ("new", {"port": 65536}, "the port must be from 1 to 65535"),
+        ("new", {"port": 1, "settings": {"listeners": "A://:0,B://:0"}}, "cannot be used with several listeners"),
+        ("new", {"settings": controller}, "needs a node for clients"),
+        ("new/a,b", {}, "cannot have a comma"),
         ("cluster", {}, "has the nodes of a cluster"),
         ("several", {}, "no node with several processes"),
     ]:
