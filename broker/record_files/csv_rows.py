@@ -27,6 +27,8 @@ ESCAPED = re.compile(rb'\\[\\"]')
 # A quotation mark that can begin a cell, which then does not end in its line.
 _OPEN_CELL = re.compile(rb'"(?<![^,;\t|\r\n ]")(?:[^"\n]++|"")*+(?:\n|\Z)')
 _BACKSLASH_AT_END = re.compile(rb"\\\r?$", re.MULTILINE)
+# A line that MySQL continues. Unlike a path of Windows, it has no backslash before a letter or digit, except \N and \0.
+_CONTINUED = re.compile(rb"(?:[^\\]++|\\(?:[^A-Za-z1-9\x80-\xff]|N\b))*+\\")
 # The delimiters inside these parts of a row are text.
 _NO_DELIMITERS = re.compile(rb'\\.|(?<![^,;\t| ])(?:"[^"]*")+', re.DOTALL)
 
@@ -178,7 +180,7 @@ def have_equal_columns(rows: Iterable[bytes]) -> bool:
 
 def _is_continued(line: bytes) -> bool:
     line = line.removesuffix(b"\r")
-    return (len(line) - len(line.rstrip(b"\\"))) % 2 == 1
+    return line.endswith(b"\\") and _CONTINUED.fullmatch(line) is not None
 
 
 def _shape_of(row: bytes) -> _Shape:

@@ -47,8 +47,8 @@ from millstream.broker.record_files.readers import (
 
 # Most files are no table, and show that within so many rows.
 FIRST_ROWS = 100
-# A line feed that can be inside an object, and two objects without one between them.
-_INNER_BREAK = re.compile(rb"\n(?:(?<!\}\n)(?<!\}\r\n)|[\s,\]}])")
+# A line feed that can be inside an object or before a byte order mark, and two objects without one between them.
+_INNER_BREAK = re.compile(rb"\n(?:(?<!\}\n)(?<!\}\r\n)|[\s,\]}\xef])")
 _JOINED_OBJECTS = re.compile(rb"\}[ \t\r]*+\{")
 
 
