@@ -27,7 +27,7 @@ from millstream.broker.schemas.avro.encoding import (
     is_duration,
 )
 from millstream.broker.schemas.avro.schema import AvroType
-from millstream.broker.schemas.values.comparisons import Nanoseconds, TimeAsText
+from millstream.broker.schemas.values.comparisons import Float32, Nanoseconds, TimeAsText
 
 
 class AvroReader:
@@ -112,7 +112,9 @@ def _shown(schema: AvroType, stored: Any, named: list[AvroType] | None) -> Any:
                 return stored
             return _typed_time(schema, stored) if named is None else _time(schema, stored)
         case "float" | "double":
-            return stored if math.isfinite(stored) else json.dumps(stored)
+            if not math.isfinite(stored):
+                return json.dumps(stored)
+            return Float32(stored) if named is None and schema.kind == "float" else stored
         case "record" | "error":
             return {each.name: _shown(each.type, stored[each.name], named) for each in schema.fields}
         case "union":

@@ -17,6 +17,7 @@ import datetime
 import json
 import operator
 import re
+from array import array
 from collections.abc import Callable
 from contextlib import suppress
 from decimal import Decimal
@@ -32,8 +33,8 @@ _NUMBER = re.compile(r"\s*+[+-]?(?:(?:\d++\.?\d*+|\.\d++)(?:[eE][+-]?\d{1,9})?|I
 # A day without hyphens would also be a number. The group has the digits that `datetime` drops.
 _TIME = re.compile(r"\s*+\d{4}-\d\d-\d\d(?:[^.,]*+[.,]\d{6}(\d{1,3}))?", re.ASCII)
 _USUAL_TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,6})?(?:Z|[-+]\d\d:\d\d)", re.ASCII)
-# As texts, these would be ordered wrongly: 2026-1-31, 31.01.2026, and the -5m and @1769860800000 of `--from`.
-_LIKE_TIME = re.compile(r"\d{4}[-/]\d\d?[-/]\d|\d\d?[./]\d\d?[./]\d{4}|-\d+[a-z]+$|@\d+$", re.ASCII)
+# As texts, these would be ordered wrongly: 2026-1-31, 31.01.2026, and 20260131T12, -5m and @1769860800000 of `--from`.
+_LIKE_TIME = re.compile(r"\d{4}[-/]\d\d?[-/]\d|\d\d?[./]\d\d?[./]\d{4}|\d{8}T\d|-\d+[a-z]+$|@\d+$", re.ASCII)
 _EQUALITIES = ("=", "==", "!=")
 # For each sign, the operator that takes the bound first.
 _MIRRORED: dict[str, Callable[[Any, Any], bool]] = {
@@ -63,6 +64,12 @@ class Nanoseconds(int):
     __slots__ = ()
 
 
+class Float32(float):
+    """A `float` of Avro. It stores 0.1 as 0.10000000149011612, and equals both."""
+
+    __slots__ = ()
+
+
 class Comparison(NamedTuple):
     """`read` converts the value of a field to the `kind` of the bound, or returns None. `test` gets its result."""
 
@@ -86,8 +93,9 @@ def comparison_of(sign: str, bound: str) -> Comparison:
     if (is_order or not is_quoted) and (time := _as_time(text)) is not None:
         return Comparison("a time", _as_time, partial(compare, time))
     if not is_quoted:
-        if (number := _as_number(text)) is not None:
-            return Comparison("a number", _as_number, partial(compare, number))
+        if _NUMBER.fullmatch(text):
+            number = Decimal(text)
+            return Comparison("a number", partial(_as_number, number), partial(compare, number))
         if is_order and _LIKE_TIME.match(text):
             raise ValueError("Write a time as 2026-01-31 or 2026-01-31T12:00:00+01:00, and a text in double quotes")
         if not is_order and (text == "null" or text.startswith(("[", "{"))):
@@ -97,7 +105,7 @@ def comparison_of(sign: str, bound: str) -> Comparison:
     return Comparison("a text", _as_text, partial(compare, text))
 
 
-def _as_number(value: Any) -> int | Decimal | None:
+def _as_number(bound: Decimal, value: Any) -> int | Decimal | None:
     kind = type(value)
     if kind is int or kind is Decimal or kind is Nanoseconds:
         return value  # type: ignore[no-any-return]
@@ -105,6 +113,8 @@ def _as_number(value: Any) -> int | Decimal | None:
         return Decimal(value) if _NUMBER.fullmatch(value) else None
     if kind is float:  # of Avro or Protobuf. It counts with the digits that are printed
         return Decimal(repr(value))
+    if kind is Float32:
+        return bound if value == array("f", [float(bound)])[0] else Decimal(repr(value))
     return value.number if kind is TimeAsText else None
 
 

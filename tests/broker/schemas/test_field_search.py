@@ -199,6 +199,17 @@ def test_timestamp_of_avro_is_compared_with_a_time_and_with_its_number(logical_t
     assert search(f"at>{bound.format(noon=noon)}", values, schema) == ([2], [])
 
 
+@pytest.mark.parametrize(
+    ("condition", "rows"),
+    [("x=0.1", [1]), ("x=0.10000000149011612", [1]), ("x<=0.1", [0, 1]), ("x>0.1", [2]), ("x<1e999", [0, 1, 2])],
+)
+def test_float_of_avro_equals_the_number_that_was_written(condition, rows):
+    schema = avro({"x": ["null", "float"]})
+    values = encoded(schema, [{"x": x} for x in (0.09999999, 0.1, 0.10000001, None)])
+
+    assert search(condition, values, schema) == (rows, [])
+
+
 def test_times_are_exact_to_the_nanosecond():
     values = encoded(SCHEMAS["Protobuf"], [{"at": f"2026-01-31T12:00:00.00000000{digit}Z"} for digit in "012"])
 

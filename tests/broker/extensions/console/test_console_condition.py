@@ -177,7 +177,7 @@ def test_numbers_are_exact_and_quotes_make_a_text(value, true, false):
     [
         *[f"a=1{joint}b=2" for joint in (" & ", "|", "&", ", ", ",", "; ", " ")],
         *["a='x'", "a=“x”", 'a="x', 'a="x" or "y"', "a=x OR y", "a=x || y", "a~'x'", "(a=1", "(a=1))", "()"],
-        *["a=x or y", "a=1 and b", "a>x and b"],
+        *["a=x or y", "a=1 and b", "a>x and b", "at>20260131T120000Z"],
         *["at>2026-02-30", "at>31.01.2026", "at>-5m", "not (a=1)", "@headers=1", "a..b", "(" * 999, "a." * 999 + "a"],
         *["a===1", "a<>1", "a=>1", "a>", "1<a<5", "a>9,5", "a=1 &&", "a[x]=1", "!a", "a in (1, 2)", "a is null"],
     ],
