@@ -63,6 +63,9 @@ SITE_TABLE_CONFIGS = {
     "segment.ms": "600000",
     "message.timestamp.type": "LogAppendTime",
 }
+# Each round leaves a marker, which compaction keeps for a day by default. A shorter time is safe only in a Millstream
+# cluster, which also keeps markers while a replica is not in sync.
+SHORT_MARKERS_CONFIGS = {"delete.retention.ms": "600000"}
 # Clones of one disk have one transactional id, so each connection fences the other clone. They wait up to this long
 # before they connect, and so take turns.
 TURN_S_MAX = 10.0
@@ -94,8 +97,15 @@ class MergingSession(OutgoingSession):
             longest_s = min(TURN_S_MAX, self._settings.mirror_failed_retry_max_backoff_ms / 1000)
             self._is_stopped.wait(random.uniform(longest_s / 2, longest_s))
         self._rounds = MergingRounds(self._site, self._image, self._settings, self._lasting, self._own, self._target)
-        ensure_table(self._target, SITE_TOPIC.format(self._name), SITE_TABLE_CONFIGS)
+        configs = SITE_TABLE_CONFIGS | (SHORT_MARKERS_CONFIGS if self._rounds.runs_at_centre else {})
+        ensure_table(self._target, SITE_TOPIC.format(self._name), configs)
         self._site.read_all(self._target)
+
+    def send_only_report(self) -> None:
+        """Tell the centre why this site sends no records. Raises ClientError or KafkaError."""
+        if self._site.is_outdated:
+            self._connect()
+            self._rounds.commit_entries([])
 
     def _prepare_topics(self, topics: Mapping[str, TopicImage], skip: Skip) -> None:
         self._site.read_new(self._target)
@@ -208,6 +218,10 @@ class MergingRounds(Rounds):
 
     def _new_producer(self) -> TransactionalProducer | RoundProducer:
         return round_producer(self._target, self._transactional_id) or super()._new_producer()
+
+    @property
+    def runs_at_centre(self) -> bool:
+        return isinstance(self._producer, RoundProducer)
 
     def copy(self, partitions: Mapping[TopicPartition, SentPartition]) -> int | None:
         if self._site.is_outdated:

@@ -30,7 +30,7 @@ import logging
 import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 
 from millstream.broker.client.client import Client
@@ -354,8 +354,19 @@ class Outgoing:
         )
         with closing(own), closing(target):
             if self._may_send_to(target):
-                require_no_own_schemas(self._services, self._mirror, own)
+                self._require_no_own_schemas(own)
                 self._session.run(self._refreshed, self._groups.offer)
+
+    def _require_no_own_schemas(self, own: Client) -> None:
+        """A site that this check stops still reports, so that its centre does not take it for switched off."""
+        try:
+            require_no_own_schemas(self._services, self._mirror, own)
+        except KafkaError:
+            # The first refusal is not in the report yet, which would say that all is well.
+            if isinstance(self._session, MergingSession) and self._site is not None and self._site.report.failing:
+                with suppress(ClientError, KafkaError):  # the status goes on showing the refusal
+                    self._session.send_only_report()
+            raise
 
     def _may_send_to(self, target: Target) -> bool:
         """False if the target answers for the first time or was accepted, and the mirror restarts with its id."""

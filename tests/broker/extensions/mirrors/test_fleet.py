@@ -216,6 +216,8 @@ def test_idle_site_keeps_reporting_and_writes_nothing_to_its_disk(tmp_path, cent
 
         known = centre.site("idle")
         assert (known.sent_ms, known.contact_ms > sent_ms, stored.image.metadata_offset) == (sent_ms, True, offset)
+    # The next start reads the markers of all these rounds, until compaction removes them.
+    assert centre.services.metadata.image.topic_configs(SITE_TOPIC.format("idle"))["delete.retention.ms"] == "600000"
 
 
 def test_report_of_many_failures_stays_below_one_kilobyte():
@@ -335,6 +337,28 @@ def test_site_with_schemas_of_its_own_sends_nothing_until_they_are_gone_and_acce
     with running_site(tmp_path, centre, "own", of_node=of_node) as site:
         site.write("readings", "P")
         wait_until(lambda: "P" in centre.read("readings"))
+
+
+def test_known_site_that_its_registry_stops_reports_that(tmp_path, centre):
+    [port] = free_ports(1)
+    of_node = {"schema.registry.enable": "true", "schema.registry.port": str(port)}
+    registry = RegistryClient(f"http://127.0.0.1:{port}", timeout_s=30, tls=None)
+    centre.enrol("stopped")
+    with ThreadNode(tmp_path / "site", of_node):
+        registry.ask("POST", "/subjects/Reading/versions", SCHEMA)
+    with running_site(tmp_path, centre, "stopped"):
+        centre.wait_for("stopped", SiteState.OK)
+
+    with running_site(tmp_path, centre, "stopped", of_node=of_node) as site:
+        site.write("readings", "Q")
+        [failure] = centre.wait_for("stopped", SiteState.FAILING).problems()
+        assert ("the registry of this site has Reading" in failure, "Q" in centre.read("readings")) == (True, False)
+
+        registry.ask("DELETE", "/subjects/Reading")
+        registry.ask("DELETE", "/subjects/Reading?permanent=true")
+
+        wait_until(lambda: "Q" in centre.read("readings"))
+        centre.wait_for("stopped", SiteState.OK)
 
 
 @pytest.mark.parametrize(
