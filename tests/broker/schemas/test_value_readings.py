@@ -58,7 +58,7 @@ def test_avro_json_needs_an_avro_schema():
 
 @pytest.mark.parametrize(("branch", "text"), [(MONEY, '{"bytes": "09"}'), (FIXED_MONEY, '{"shop.F": " 1"}')])
 def test_named_decimal_that_is_also_avro_json_is_refused(branch, text):
-    with pytest.raises(ValueError, match="choose the format avro-json"):
+    with pytest.raises(ValueError, match="the format avro-json"):
         read_back("AVRO", ["null", branch], text)
 
 

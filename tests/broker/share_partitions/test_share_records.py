@@ -14,6 +14,7 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import create_topic, producer
 from support.processes.share_consumers import configure_group
 from support.share_groups.wire import Batches, Leader, Member, values_of
+from support.waiting import wait_until
 
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.topics import (
@@ -107,7 +108,7 @@ def test_records_are_delivered_until_they_are_accepted(shared: Shared) -> None:
     assert first_answer(m1.take) == [(10, 14, 1, 0)]
     lock_records_for(shared, LOCK_MS)
     assert first_answer(lambda: m2.take(max_wait_ms=LONG_MS)) == [(10, 14, 2, 0)], "their lock has expired"
-    assert shared.written() == (8, [(10, 14, 0, 1)])
+    wait_until(lambda: shared.written() == (8, [(10, 14, 0, 1)]), "the expiry is stored")  # no request waits for that
     assert m1.acknowledge(8, 9, ACCEPT) is ErrorCode.NONE
     assert shared.written() == (8, [(8, 9, 2, 1), (10, 14, 0, 1)])
     assert m1.acknowledge(10, 10, ACCEPT) is ErrorCode.INVALID_RECORD_STATE

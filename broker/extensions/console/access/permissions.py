@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from functools import partial
 from http import HTTPStatus
 from typing import TypeVar
 
@@ -23,7 +22,7 @@ from millstream.broker.extensions.console.operations import run_operation
 from millstream.broker.extensions.console.parameters import is_checked, one_of
 from millstream.broker.network.http import HttpError
 from millstream.broker.operations.access import AccessChange, LikelyMistake, plan_access, with_effects
-from millstream.broker.operations.permission_loss import acl_changes
+from millstream.broker.operations.permission_loss import compare_acls
 from millstream.broker.operations.permission_sentences import acls_of, sentence_of
 from millstream.broker.security import (
     ALTER_CLUSTER,
@@ -76,8 +75,10 @@ async def acl_details(visitor: Visitor, form: Form) -> AclDetails:
     """The ACL that `form` names, and which permissions would change if it were deleted. Raises HttpError."""
     acls, acl = visitor.view.whole(DESCRIBE_CLUSTER).acls, _acl_of(form)
     _require_existing(visitor, acl, acls)
-    changes = await run_operation(visitor, partial(acl_changes, created=[], deleted=[only(acl)]))
-    return AclDetails(_acl_view(acl), changes.sentences if changes else [])
+    # A client could ask for the super users only with ALTER on the cluster, which this page does not need.
+    topics = visitor.view.whole(DESCRIBE_CLUSTER).topics_by_name
+    changes = await asyncio.to_thread(compare_acls, acls, acls - {acl}, visitor.view.new_authorizer, topics)
+    return AclDetails(_acl_view(acl), changes.sentences)
 
 
 def _require_existing(visitor: Visitor, acl: Acl, acls: frozenset[Acl]) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
 
-from millstream.broker.config import BrokerConfig, topic_value
+from millstream.broker.config import BrokerConfig, parse_super_users, topic_value
 from millstream.broker.config.definition import Value
 from millstream.broker.config.describe import DescribedConfig, describe_topic, with_default_min_isr
 from millstream.broker.event_loop.slices import Steps
@@ -23,6 +23,8 @@ from millstream.broker.security import (
     ALTER_CLUSTER,
     DESCRIBE_CLUSTER,
     DESCRIBE_TOPIC,
+    AuditLog,
+    Authorizer,
     Permission,
     Resource,
 )
@@ -126,6 +128,15 @@ class ClusterView:
         self._permissions.require(ALTER_CLUSTER_SETTINGS)
         image = self._services.metadata.image
         return image.default_broker_configs() if node_id is None else image.broker_configs(node_id)
+
+    def new_authorizer(self) -> Authorizer:
+        """An authorizer with the settings of this node and without ACLs, to try out a change."""
+        config = self._services.config
+        return Authorizer(
+            AuditLog(self._services.clock),
+            super_users=parse_super_users(config.super_users),
+            allow_if_no_acl=config.allow_everyone_if_no_acl_found,
+        )
 
     def is_stable_here(self, topic: str, index: int) -> bool:
         """Whether this node leads the partition, and knows without a read that no transaction holds it back."""

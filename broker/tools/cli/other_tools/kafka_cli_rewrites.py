@@ -28,8 +28,8 @@ RELEASES = {
     "4.4-IV0": 31,
     "4.4-IV1": 32,
     # Millstream matches Kafka 4.4, so an upgrade to that release includes Millstream's own levels.
-    "4.4": 36,
-    "4.4-IV2": 36,
+    "4.4": 37,
+    "4.4-IV2": 37,
 }
 
 _QUOTA_ENTITIES = {"users": "--user", "clients": "--client", "ips": "--ip"}
