@@ -11,6 +11,7 @@ import json
 import os
 import uuid
 
+from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import committed_offsets
 from millstream.broker.client.reassignments import elect_leaders, reassign, reassignments
 from millstream.broker.client.share_groups import set_start_offsets
@@ -223,7 +224,10 @@ class Site(Cluster):
         self._uncommitted = self.model.begin_transaction(self._producer, "payments", "partly")
 
     def commit_transaction(self):
-        self._producer.commit()
+        try:
+            self._producer.commit()
+        except ClientError:  # a restart has closed its connection. No transaction follows, so repeating is safe
+            self._producer.commit()
         for each in self._uncommitted:
             self.model.add(*each)
         self._producer = None
