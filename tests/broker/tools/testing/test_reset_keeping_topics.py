@@ -224,7 +224,7 @@ def test_tiered_topic_is_emptied_although_topics_cannot_be_deleted(nodes, tmp_pa
         cluster.create_topic("readings", configs={"remote.storage.enable": True, "segment.bytes": 2**20})
         for _ in range(4):
             cluster.produce("readings", b"x" * 600_000)
-        wait_until(lambda: [it for it in tmp_path.rglob("*") if it.stat().st_size > 600_000], "a segment is uploaded")
+        wait_until(lambda: list(tmp_path.rglob("*.log")), "a segment is uploaded")
 
         cluster.reset(keep_topics=True)
 
