@@ -259,7 +259,7 @@ def test_relative_time_stays_in_the_form_and_can_be_shared_as_a_fixed_one(cluste
 
     tab.fill("#messages [name=find]", "status='failed'")
     tab.go("Show")
-    tab.see("only double quotes enclose a text")
+    tab.see("encloses a text")
 
 
 def lead_from(cluster, topic, *replicas):
