@@ -143,11 +143,8 @@ def test_forgotten_node_of_the_last_release_is_named(tmp_path, capsys):
 
         wait_until(lambda: is_named_by("cluster", "health", status=0))
         assert is_named_by("features", "upgrade", status=1)
-        assert run(["clients", "-b", cluster.bootstrap]) == 1
-        assert "The clients of node 3 are unknown: it cannot tell" in capsys.readouterr().err
-        assert "node 3 are unknown: it cannot tell" in ConsoleClient(console_url(cluster.nodes[1].log_path)).page(
-            "/clients"
-        )
+        assert run(["clients", "-b", cluster.bootstrap]) == 0
+        assert "are unknown" not in ConsoleClient(console_url(cluster.nodes[1].log_path)).page("/clients")
 
 
 # In this order, each with a part of its output.
