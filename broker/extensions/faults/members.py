@@ -9,7 +9,9 @@ joins wait. A member that joins has finished its records. After the reset, they 
 | Java or librdkafka with an eager assignor | REBALANCE_IN_PROGRESS | it can commit, and then gives up its partitions |
 | any other | UNKNOWN_MEMBER_ID | it may keep its positions during a rebalance |
 
-A member has *ended* if it has left its group, or has closed its connection while no fault could be the cause.
+A member has *ended* if it has left its group, or has closed its connection while no fault could be the cause. The reset
+can be the cause, too: in the newer protocols, librdkafka closes a connection whose join has waited for one heartbeat
+interval. Such a member is *returning*, and the reset waits for its next connection as for a busy member.
 
 A member is *late* if it does not react in time. Its test has not closed it, or it polls only later, or it is very busy.
 The broker cannot tell these apart, so the reset removes the member, and goes on. If it returns, the next test may
@@ -65,7 +67,8 @@ class Member:
     """A member on one connection. Times are those of the monotonic clock.
 
     It sends its next heartbeat by `heartbeat_due_s`. `asked_s` is the time of the response that it must poll for: a
-    dismissal, or an assignment. It `has_started` when it has asked for the offsets of its partitions."""
+    dismissal, or an assignment. It `has_started` when it has asked for the offsets of its partitions. It `may_time_out`
+    from the moment that a reset holds its join until its next heartbeat."""
 
     group: str
     client_id: str
@@ -77,6 +80,8 @@ class Member:
     is_joining: bool = False
     is_late: bool = False
     has_started: bool = False
+    may_time_out: bool = False
+    is_returning: bool = False
 
     def __str__(self) -> str:
         return f"member {self.member_id or 'without an id'} (client id {self.client_id}) of group {self.group}"
@@ -105,6 +110,8 @@ class OpenMembers:
         return {**apis, **{key: replace(apis[key], handle=partial(handlers[key], apis[key])) for key in watched}}
 
     def dismiss(self) -> None:
+        if self._may_join.is_set():  # the last reset has waited for all that it had disconnected
+            self.give_up([each for each in self.awaited if each.is_returning])
         self._may_join.clear()
         self._dismissed_s = monotonic_s()
         for member in self.awaited:
@@ -112,11 +119,18 @@ class OpenMembers:
 
     def admit(self) -> None:
         self._may_join.set()
+        for member in self._members.values():
+            if member.is_returning:
+                member.asked_s = monotonic_s()
 
     def give_up(self, members: Collection[Member]) -> None:
         """Wait no more for these members, until they join."""
-        for key, member in self._members.items():
-            if member in members:
+        for key, member in list(self._members.items()):
+            if member not in members:
+                continue
+            if member.is_returning:
+                self._end(key)
+            else:
                 member.is_late = True
                 self._latecomers.add(key)
 
@@ -158,6 +172,7 @@ class OpenMembers:
                 if api.key is ApiKey.JOIN_GROUP and request.member_id and not member.is_eager:
                     member.asked_s = monotonic_s()
                     return refusal(api, request, ErrorCode.UNKNOWN_MEMBER_ID, context.api_version)
+                member.may_time_out = api.key in HEARTBEATS
                 await self._hold_join(api, request)
         try:
             response = await serve_request(api, services, context, request)
@@ -171,6 +186,7 @@ class OpenMembers:
             self._note(session, key, Member(request.group_id, session.client_id, request.member_id))
         if key in self._members:
             member = self._members[key]
+            member.may_time_out &= is_join
             member.interval_s = getattr(response, "heartbeat_interval_ms", 0) / 1000 or member.interval_s
             member.heartbeat_due_s = monotonic_s() + member.interval_s
             if is_join:
@@ -230,6 +246,9 @@ class OpenMembers:
     def _note(self, session: Session, key: _Key, member: Member) -> None:
         if key in self._members and self._members[key].member_id != member.member_id:
             self._end(key)
+        for former_key, former in list(self._members.items()):
+            if former.is_returning and (former.group, former.member_id) == (member.group, member.member_id):
+                del self._members[former_key]
         self._members[key] = member
         session.when_disconnected((self, key), partial(self._disconnected, key))
 
@@ -243,7 +262,11 @@ class OpenMembers:
         self._latecomers.discard(key)
         if self._has_faults():
             self._members.pop(key, None)
-        self._end(key)
+        elif (member := self._members.get(key)) is not None and member.may_time_out:
+            member.is_returning = member.is_joining = True
+            member.asked_s = monotonic_s()
+        else:
+            self._end(key)
 
     def _end(self, key: _Key) -> None:
         if (member := self._members.pop(key, None)) is not None:

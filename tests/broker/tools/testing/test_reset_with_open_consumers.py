@@ -12,7 +12,9 @@ from support.waiting import wait_until
 
 import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
+from millstream.broker.client.errors import TimedOut
 from millstream.broker.client.groups import find_group, list_groups
+from millstream.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
 from millstream.protocol.messages.groups import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 
 pytestmark = pytest.mark.slow
@@ -161,3 +163,42 @@ def test_reset_does_not_wait_for_a_member_whose_process_has_ended(cluster):
         cluster.reset()
 
         assert list_groups(client) == []
+
+
+def reset_while_a_join_times_out(cluster, **options):
+    """The member "impatient" closes its connection while the reset holds its join, as librdkafka does."""
+
+    def heartbeat(client, member, epoch):
+        request = ConsumerGroupHeartbeatRequest(group_id=member, member_id=member, member_epoch=epoch)
+        if epoch == 0:
+            request.subscribed_topic_names, request.topic_partitions, request.rebalance_timeout_ms = ["x"], [], 60_000
+        return client.retry(lambda: client.coordinator(member).send(request, ConsumerGroupHeartbeatResponse))
+
+    addresses = parse_addresses(cluster.bootstrap)
+    with (
+        closing(Client(Bootstrap(addresses, DEADLINE_S))) as busy,
+        closing(Client(Bootstrap(addresses, 2))) as impatient,
+        ThreadPoolExecutor() as threads,
+    ):
+        wait_until(lambda: not heartbeat(busy, "busy", 0).error_code, "the first member has joined")
+        epoch = heartbeat(impatient, "impatient", 0).member_epoch
+        resetting = threads.submit(cluster.reset, **options)
+        wait_until(lambda: heartbeat(impatient, "impatient", epoch).error_code, "the member is dismissed")
+        with pytest.raises(TimedOut):
+            heartbeat(impatient, "impatient", 0)
+        busy.disconnect()
+        resetting.result()
+
+
+@pytest.mark.exhaustive
+def test_reset_waits_for_a_member_whose_join_has_timed_out(cluster):
+    with pytest.raises(millstream.ClusterError, match=r"member impatient .* has not joined again"):
+        reset_while_a_join_times_out(cluster, timeout_s=4)
+
+
+@pytest.mark.exhaustive
+def test_reset_ends_without_a_member_that_does_not_return_after_its_join_has_timed_out(cluster):
+    reset_while_a_join_times_out(cluster)
+
+    with closing(Client(Bootstrap(parse_addresses(cluster.bootstrap), DEADLINE_S))) as client:
+        assert find_group(client, "impatient").members == []
