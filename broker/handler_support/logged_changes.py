@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from itertools import islice
 from typing import Any, TypeVar
 
 from millstream.broker.event_loop.slices import ELEMENTS_AT_ONCE_MAX, finish
@@ -34,11 +33,16 @@ def with_change_log(key: int, handle: Handle) -> Handle:
         return handle
 
     def handle_and_log(services: Services, context: RequestContext, request: Any) -> Any:
-        if not _needs_line(services, context.session, key, request):
+        if not services.change_log.is_enabled or _is_of_a_node(services, context.session):
             return handle(services, context, request)
         return logged(services, context.session, request, partial(_response, handle, services, context, request))
 
-    return handle_and_log
+    def handle_commit(services: Services, context: RequestContext, request: OffsetCommitRequest) -> Any:
+        if request.generation_id_or_member_epoch < 0 and _is_reset(services, context.session, request):
+            return handle_and_log(services, context, request)
+        return handle(services, context, request)
+
+    return handle_commit if key == ApiKey.OFFSET_COMMIT else handle_and_log
 
 
 async def logged(services: Services, session: Session, request: Any, send: Callable[[], Awaitable[T]]) -> T:
@@ -71,12 +75,6 @@ async def _response(handle: Handle, services: Services, context: RequestContext,
     return response
 
 
-def _needs_line(services: Services, session: Session, key: int, request: Any) -> bool:
-    if key == ApiKey.OFFSET_COMMIT and not _is_reset(services, session, request):
-        return False
-    return services.change_log.is_enabled and not _is_of_a_node(services, session)
-
-
 def _is_of_a_node(services: Services, session: Session) -> bool:
     """Whether a node sends the request for a coordinator, or for a user whom it logs itself, as the console does.
 
@@ -85,22 +83,29 @@ def _is_of_a_node(services: Services, session: Session) -> bool:
 
 
 def _is_reset(services: Services, session: Session, request: OffsetCommitRequest) -> bool:
-    """Whether a commit is an administrator's. A consumer that assigns its own partitions sends the same request.
+    """Whether a commit without a member is an administrator's.
 
-    So at least two of these must hold: it has no leader epoch, which consumers take from their records; it moves an
-    offset backwards; and the log has no commit of this connection for the group yet."""
-    if request.generation_id_or_member_epoch >= 0 or session.client_id == MIRROR_CLIENT_ID:
+    A consumer that assigns its own partitions sends the same request. So at least two of these must hold: it has no
+    leader epoch, which consumers take from their records; it moves an offset backwards; and the log has no commit of
+    this connection for the group yet."""
+    if session.client_id == MIRROR_CLIENT_ID:
         return False
-    all_offsets = ((topic, offset) for topic in request.topics[:ELEMENTS_AT_ONCE_MAX] for offset in topic.partitions)
-    offsets = list(islice(all_offsets, ELEMENTS_AT_ONCE_MAX))
-    lacks_epoch = any(offset.committed_leader_epoch < 0 for _, offset in offsets)
+    stored = services.groups.offsets.stored(request.group_id)
+    lacks_epoch = moves_back = False
+    elements_left = ELEMENTS_AT_ONCE_MAX
+    for topic in request.topics:
+        name = topic.name
+        if not name and (known := services.metadata.image.topics_by_id.get(topic.topic_id)):
+            name = known.name
+        stored_offsets = stored.get(name, {})
+        for commit in topic.partitions[:elements_left]:
+            if commit.committed_leader_epoch < 0:
+                lacks_epoch = True
+            former = stored_offsets.get(commit.partition_index)
+            if former is not None and commit.committed_offset < former.offset:
+                moves_back = True
+        elements_left -= 1 + len(topic.partitions)
+        if elements_left <= 0:
+            break
     is_first = not was_logged(session, request.group_id)
-    if lacks_epoch == is_first:
-        return is_first
-    stored, topics_by_id = services.groups.offsets.stored(request.group_id), services.metadata.image.topics_by_id
-    for topic, offset in offsets:
-        name = topics_by_id[topic.topic_id].name if topic.topic_id in topics_by_id else topic.name
-        former = stored.get(name, {}).get(offset.partition_index)
-        if former is not None and offset.committed_offset < former.offset:
-            return True
-    return False
+    return lacks_epoch + moves_back + is_first >= 2
