@@ -13,7 +13,7 @@ from itertools import repeat
 from millstream.broker.record_files.json_documents import DOCUMENT_BYTES_MAX, are_objects, json_end
 from millstream.broker.record_files.lines import BLANK, Lines, WrongFormat
 
-_STRING = re.compile(rb'"(?:[^"\\]|\\.)*+"')
+_STRING = re.compile(rb'"(?>(?:[^"\\]++|\\.)*)"')
 _NO_RECORD = "it is not a key, the separator and valid JSON"
 
 

@@ -20,7 +20,7 @@ _CONTROLS = {code: f"\\u{code:04X}" for code in range(0x20) if chr(code) not in 
 
 # An unterminated string or comment matches up to the end of the text, so that each character is read only once.
 _STRING_OR_COMMENT = re.compile(r"""(?P<string>"(?:[^"\\]+|\\.)*"?)|//[^\r\n]*|/\*.*?(?:\*/|\Z)""", re.DOTALL)
-_STRING_OR_ODD_NUMBER = re.compile(r"""("(?:[^"\\]++|\\.)*+")|-(0\.0++)(?!\d)|(NaN|-?Infinity)""")
+_STRING_OR_ODD_NUMBER = re.compile(r"""("(?>(?:[^"\\]++|\\.)*)")|-(0\.0++)(?!\d)|(NaN|-?Infinity)""")
 
 
 def read_json(text: str) -> Any:

@@ -47,9 +47,9 @@ _CLASSES = {
     "W": r"\x00-/:-@\[-^`\P{ASCII}\x7b-\x7f",
 }
 # Each name may have a group and anchors, as in librdkafka's (^a$)|(^b$), and so may the whole list.
-_LISTED_NAME = r"[(^]{0,3}+(?:\?:)?+(?:[\w.-]|\\[.-]){1,249}+[$)]{0,3}+"
-_LIST = rf"{_LISTED_NAME}(?:\|{_LISTED_NAME})++"
-_SET = r"\[\^?+\]?+(?:\[:\^?[a-z]+:\]|\\.|[^\]])*+\]?"
+_LISTED_NAME = r"[(^]{0,3}+(?>(?:\?:)?)(?>(?:[\w.-]|\\[.-]){1,249})[$)]{0,3}+"
+_LIST = rf"{_LISTED_NAME}(?>(?:\|{_LISTED_NAME})+)"
+_SET = r"\[\^?+\]?+(?>(?:\[:\^?[a-z]+:\]|\\.|[^\]])*)\]?"
 _ESCAPE = r"""
     \\x\{(?P<hexadecimal>[0-9a-fA-F]+)\} | \\(?P<octal>0[0-7]{0,2}|[1-7][0-7]{1,2}) | \\c(?P<control>[A-Za-z])
   | \\(?P<members>[dswDSW]) | (?P<punctuation>\\[pP])\{Punct\} | \\[pPN]\{[\w ^=&-]*\} | \\.

@@ -10,7 +10,8 @@ import string
 from collections.abc import Iterable
 
 _PART = re.compile(
-    r"\\Q(?P<quoted>.*?)(?:\\E|\Z)|(?P<set>\[(?:\\.|[^\]\\])*+\])|\\[pPux]\{[^{}]*\}|\\.|\{[0-9]+,?[0-9]*\}|[{}]", re.S
+    r"\\Q(?P<quoted>.*?)(?:\\E|\Z)|(?P<set>\[(?>(?:\\.|[^\]\\])*)\])|\\[pPux]\{[^{}]*\}|\\.|\{[0-9]+,?[0-9]*\}|[{}]",
+    re.S,
 )
 _MEMBER = re.compile(r"\\Q(?P<quoted>.*?)\\E|(?P<class>\\[dhswDSW]|\\[pP](?:\{[^{}]*\}|\w))(?P<hyphen>-)?|\\.", re.S)
 _SPELLINGS = {"{": r"\{", "}": r"\}", r"\A": "^", r"\Z": "$", r"\z": "$"}

@@ -37,7 +37,7 @@ TEXT_IN_ERRORS_MAX = 100
 WORDS_SHARED = 4096
 
 _TOKEN = (
-    r"""(?P<skipped>\s+|//[^\n%s]*|/\*.*?\*/)|"(?:[^"\\]|\\.)*+"|'(?:[^'\\]|\\.)*+'|(?P<open>/\*|["'])|"""
+    r"""(?P<skipped>\s+|//[^\n%s]*|/\*.*?\*/)|"(?>(?:[^"\\]++|\\.)*)"|'(?>(?:[^'\\]++|\\.)*)'|(?P<open>/\*|["'])|"""
     r"""-?(?:\d++\.?\d*+|\.\d++)[eE]\+\d+|[\w.-]+|."""
 )
 _TOKENS = {line_end: re.compile(_TOKEN % line_end, re.DOTALL | re.ASCII) for line_end in "\n\r"}

@@ -33,7 +33,7 @@ _QUOTED = re.compile(QUOTED, re.DOTALL)
 _IN_PATH = re.compile(rf"(?<![^\s.\[(&|]){QUOTED}|[()]|(?P<end>{_SIGNS}|&&|\|\||\s(?i:and|or)[\s(])", re.DOTALL)
 _IN_BOUND = re.compile(
     r"\\[\\()]|[()]|(?P<end>&&|\|\||\s(?:AND|OR)[\s(]"
-    rf'|\s(?i:and|or)[\s(]++(?:{QUOTED}|[^\s=<>~"])++\s*+(?:{_SIGNS}))',
+    rf'|\s(?i:and|or)[\s(]++(?>(?:{QUOTED}|[^\s=<>~"])+)\s*+(?:{_SIGNS}))',
     re.DOTALL,
 )
 _WRONG_PATH = re.compile(r"""^[!']|(?i:^not[\s(]|\s(?:and|or|not|is|in|like|contains)(?:[\s(]|$))""")

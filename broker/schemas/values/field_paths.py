@@ -13,7 +13,7 @@ from itertools import compress
 from typing import Any, NamedTuple
 
 STEPS_MAX = 32
-QUOTED = r'"(?:[^"\\]|\\.)*+"'
+QUOTED = r'"(?>(?:[^"\\]++|\\.)*)"'
 _STEP = re.compile(
     rf"\.?\[(?P<index>\d{{0,9}})\]|\.?\[(?P<in_brackets>{QUOTED})\]"
     rf'|(?:^|\.)(?:(?P<quoted>{QUOTED})|(?P<name>[^".\[\]][^.\[\]]*))',

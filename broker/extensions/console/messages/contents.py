@@ -19,7 +19,7 @@ INDENTED_LEVELS_MAX = 12
 _VISIBLE = re.compile(r"\S")
 # Matches one JSON token. The closing quote of a string is optional, because `indent` cuts long strings off. The
 # quantifiers `*+` do not backtrack, which is faster.
-_TOKEN = re.compile(r'"[^"\\]*+(?:\\.[^"\\]*+)*+"?|[{}\[\],:]|[^\s{}\[\],:"]+')
+_TOKEN = re.compile(r'"[^"\\]*+(?>(?:\\.[^"\\]*+)*)"?|[{}\[\],:]|[^\s{}\[\],:"]+')
 _CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
 
 
