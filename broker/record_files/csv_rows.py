@@ -2,17 +2,18 @@
 
 A quotation mark in a quoted cell is doubled (RFC 4180), or follows a backslash (Spark, MySQL). The RFC applies wherever
 the lines follow it. MySQL also writes a backslash before a line break in a cell. Such lines are one row if they then
-have as many cells as the row before them, because a cell of other writers can end with a backslash.
+have as many cells as the rows before them, because a cell of other writers can end with a backslash. If no other row
+can show that, the file is refused.
 """
 
 from __future__ import annotations
 
 import csv
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import chain, pairwise
-from typing import NamedTuple
 
 from millstream.broker.record_files.lines import LINE_BYTES_MAX, Lines, WrongFormat
 
@@ -25,19 +26,18 @@ _CSV, _TSV = bytes.maketrans(b";\t|", b",,,"), bytes.maketrans(b",\t", b"_,")
 _QUOTED_CELL = re.compile(r'(?<![^,\n])(?:"[^"]*")+')
 ESCAPED = re.compile(rb'\\[\\"]')
 # A quotation mark that can begin a cell, which then does not end in its line.
-_OPEN_CELL = re.compile(rb'"(?<![^,;\t|\r\n ]")(?:[^"\n]++|"")*+(?:\n|\Z)')
+_OPEN_CELL = re.compile(rb'"(?<![^,;\t|\r\n ]")(?>(?:[^"\n]++|"")*)(?:\n|\Z)')
 _BACKSLASH_AT_END = re.compile(rb"\\\r?$", re.MULTILINE)
 # A line that MySQL continues. Unlike a path of Windows, it has no backslash before a letter or digit, except \N and \0.
-_CONTINUED = re.compile(rb"(?:[^\\]++|\\(?:[^A-Za-z1-9\x80-\xff]|N\b))*+\\")
+_CONTINUED = re.compile(rb"(?>(?:[^\\]++|\\(?:[^A-Za-z1-9\x80-\xff]|N\b))*)\\")
 # The delimiters inside these parts of a row are text.
 _NO_DELIMITERS = re.compile(rb'\\.|(?<![^,;\t| ])(?:"[^"]*")+', re.DOTALL)
+_TAB = ord("\t")
+_NOT_CLOSED = "a quoted cell is not closed"
+_MAY_CONTINUE = "it ends with a backslash, and no other row shows whether that continues the row, as MySQL's does"
 
-
-class _Shape(NamedTuple):
-    """The delimiters of a row. If it has tabs, the others are text."""
-
-    tabs: int
-    others: int
+# The delimiters of a row, each with its number.
+_Shape = set[tuple[int, int]]
 
 
 class CsvRows:
@@ -45,7 +45,7 @@ class CsvRows:
 
     def __init__(self, suffix: str, skipped_lines: int = 0) -> None:
         self._skipped_lines = skipped_lines
-        self._previous = b""  # the row before those that are being read
+        self._first = self._previous = b""  # the first row, and the row before those that are being read
         self._table = _TSV if suffix == ".tsv" else _CSV
         self._lines: list[bytes] = []
         self._is_last = False
@@ -65,6 +65,7 @@ class CsvRows:
             with suppress(EOFError):
                 while starts[-1] < len(lines) and (length := self._length(starts[-1], count + starts[-1] + 1)):
                     self._previous = b"\n".join(lines[starts[-1] : starts[-1] + length])
+                    self._first = self._first or self._previous
                     starts.append(starts[-1] + length)
             end = starts[-1]
             is_verbatim = end == len(starts) - 1
@@ -72,8 +73,9 @@ class CsvRows:
             numbers, rows = [count + each + 1 for each in starts[:-1]], [each.removesuffix(b"\r") for each in rows]
             yield Lines(numbers, rows, count := count + end, block.read_bytes, is_verbatim)
             if not length:
-                raise WrongFormat(count + 1, "a quoted cell is not closed")
-            self._previous = rows[-1] if rows else self._previous
+                raise WrongFormat(count + 1, _NOT_CLOSED if self._length_by_quotes(end) == 0 else _MAY_CONTINUE)
+            if rows:
+                self._first, self._previous = self._first or rows[0], rows[-1]
             del lines[:end]
 
     def _are_rows(self) -> bool:
@@ -90,29 +92,36 @@ class CsvRows:
     def _length(self, start: int, number: int) -> int:
         """The number of lines of the row that begins at `start`, which is the line `number`. 0 if it is invalid."""
         length = self._length_by_quotes(start)
-        if length <= 1 and _is_continued(self._lines[start]) and (joined := self._length_by_backslashes(start)) > 1:
-            return joined
+        if length <= 1 and _is_continued(self._lines[start]) and (joined := self._length_by_backslashes(start)) != 1:
+            length = joined
         return length or int(number <= self._skipped_lines)
 
     def _length_by_backslashes(self, start: int) -> int:
-        wanted = _shape_of(self._previous)
+        """0 if the lines can be one row or several."""
+        # A delimiter that only one of these rows has is text.
+        wanted = _preferring_tabs(_shape_of(self._first) & _shape_of(self._previous) or _shape_of(self._previous))
         lines = self._continued(start, wanted)
-        shape = _shape_of(b"\n".join(lines))
-        if not any(wanted):  # there is no row before, or only a title
-            wanted = _shape_of(b"\n".join(self._continued(start + len(lines), wanted)))
-        if not any(wanted):
-            return len(lines) if len(set(map(_shape_of, lines))) > 1 else 1
-        return len(lines) if shape == wanted else 1
+        if not wanted:  # there is no row before, or only a title
+            wanted = _preferring_tabs(_shape_of(b"\n".join(self._continued(start + len(lines), wanted))))
+        if wanted:
+            fitting = wanted & _shape_of(b"\n".join(lines))
+            return len(lines) if fitting and wanted & _shape_of(lines[0]) <= fitting else 1
+        if _is_continued(lines[-1]):  # MySQL ends its last row
+            return 1
+        shapes = [_preferring_tabs(_shape_of(line)) for line in lines]
+        are_alike = len(lines) > 1 and all(shape == shapes[0] for shape in shapes)
+        return 0 if are_alike else len(lines)
 
     def _continued(self, start: int, wanted: _Shape) -> list[bytes]:
         """The lines that backslashes join, until they are too many for a row of the `wanted` shape."""
         lines: list[bytes] = []
-        size = delimiter_count = 0
+        size, counts = 0, Counter[int]()
         for line in map(self._lines.__getitem__, range(start, len(self._lines))):
             lines.append(line)
             size += len(line) + 1
-            delimiter_count += _shape_of(line).tabs if wanted.tabs else _shape_of(line).others
-            if not _is_continued(line) or size > ROW_BYTES_MAX or 0 < sum(wanted) < delimiter_count:
+            counts.update(dict(_shape_of(line)))
+            has_too_many = bool(wanted) and all(counts[sign] > count for sign, count in wanted)
+            if not _is_continued(line) or size > ROW_BYTES_MAX or has_too_many:
                 return lines
         if not self._is_last:
             raise EOFError
@@ -167,11 +176,10 @@ def are_whole_rows(lines: bytes) -> bool:
 
 def have_equal_columns(rows: Iterable[bytes]) -> bool:
     """Whether one of the delimiters divides all rows into the same number of cells. It stops as soon as none can."""
-    common: set[tuple[int, int]] | None = None
+    common: _Shape | None = None
     for row in rows:
         # In one form, a backslash is only text.
-        outlines = [_NO_DELIMITERS.sub(b"", text) for text in {row, row.replace(b"\\", b"_")}]
-        counts = {(sign, outline.count(sign)) for outline in outlines for sign in b",;\t|" if sign in outline}
+        counts = _shape_of(row) | _shape_of(row.replace(b"\\", b"_")) if b"\\" in row else _shape_of(row)
         common = counts if common is None else common & counts
         if not common:
             return False
@@ -185,5 +193,9 @@ def _is_continued(line: bytes) -> bool:
 
 def _shape_of(row: bytes) -> _Shape:
     outline = _NO_DELIMITERS.sub(b"", row)
-    tabs = outline.count(b"\t")
-    return _Shape(tabs, 0 if tabs else sum(map(outline.count, b",;|")))
+    return {(sign, outline.count(sign)) for sign in b",;\t|" if sign in outline}
+
+
+def _preferring_tabs(shape: _Shape) -> _Shape:
+    """Beside tabs, the other delimiters are text."""
+    return {(sign, count) for sign, count in shape if sign == _TAB} or shape

@@ -56,8 +56,10 @@ _NO_TEXT = {
 _NO_TEXT_BYTES = 10
 _JSON_SUFFIXES = (".json", ".jsonl", ".ndjson")
 _FIRST_LINE = re.compile(rb"[^\n]*+\n")
-_FIRST_ROW = re.compile(rb'(?:[^"\n]++|(?<![^,;\t|\r])(?:"[^"]*+")++|(?<=[^,;\t|\r"])"++)*+\n')
-_FIRST_ROW_WITH_RETURN = re.compile(rb'(?:[^"\r\n]++|"[^"]*+")*+\r[^\n]')
+_FIRST_ROW = re.compile(rb'(?>(?:[^"\n]++|(?<![^,;\t|\r])(?>(?:"[^"]*+")+)|(?<=[^,;\t|\r"])"++)*)\n')
+_FIRST_ROW_WITH_RETURN = re.compile(rb'(?>(?:[^"\r\n]++|"[^"]*+")*)\r[^\n]')
+# Lines with carriage returns, to which an editor has added a last line feed.
+_FINAL_LINE_FEED = re.compile(rb"[^\r\n]*+\r++[^\r\n][^\n]*+\n")
 # The readers know only line feeds as ends.
 _SWAPPED_ENDS = bytes.maketrans(b"\r\n", b"\n\r")
 
@@ -122,7 +124,9 @@ def has_returns_as_ends(chunks: Chunks, layout: Layout) -> tuple[bool, Chunks]:
         """The readings of the head in which no line feed ends the first row. A backslash may escape, or be text."""
         return [text for text in (head, ESCAPED.sub(b"_", head)) if not first_end.match(text)]
 
-    head, chunks = _peek(chunks, lambda head: not without_line_feed(head))
+    head, chunks = _peek(chunks, lambda head: not without_line_feed(head) and not _FINAL_LINE_FEED.fullmatch(head))
+    if _FINAL_LINE_FEED.fullmatch(head):
+        head = head.removesuffix(b"\n")
     if b"\n" not in head:
         return b"\r" in head.rstrip(b"\r"), chunks
     return any(map(_FIRST_ROW_WITH_RETURN.match, without_line_feed(head))), chunks

@@ -135,15 +135,35 @@ def test_rows_are_read_back(write, name, delimiter):
         assert [text for _, text in found] == [each.encode() for each in rows]
 
 
+@pytest.mark.parametrize(("name", "delimiter"), [("a.tsv", "\t"), ("a.csv", ","), ("a.csv", "|")])
 @pytest.mark.parametrize("end", ["\n", "\r\n"])
-def test_rows_of_mysql_are_read_back(end):
+def test_rows_of_mysql_are_read_back(end, name, delimiter):
     for rng in map(random.Random, SEEDS):
         cells = [["a", "b", "c"]] + [[text_of(rng).replace('"', '"x"') for _ in range(3)] for _ in range(8)]
-        rows = ["\t".join(re.sub(r"[\\\t\n]", r"\\\g<0>", cell) for cell in row) for row in cells]
+        rows = [delimiter.join(re.sub(rf"[\\{delimiter}\n]", r"\\\g<0>", cell) for cell in row) for row in cells]
 
-        found = read_in_pieces(rng, saved(rng, end.join([*rows, ""])), "a.tsv")
+        found = read_in_pieces(rng, saved(rng, end.join([*rows, ""])), name)
 
         assert [text for _, text in found] == [row.encode() for row in rows]
+
+
+@pytest.mark.parametrize("data", [b"1\ttwo\\\nlines\t2\n", b"one\ntwo\\\nlines\nthree\n"])
+def test_backslash_that_may_continue_a_row_is_refused_if_no_other_row_decides(data):
+    *_, (_, refusal) = read_in_pieces(random.Random(0), data, "a.tsv")
+
+    assert refusal.startswith("it ends with a backslash")
+
+
+@pytest.mark.parametrize("data", [b"1\tC:\\\n2\tD:\\\n3\tE:\\\n", b"C:\\data\\\nD:\\logs\\\n", b"one\ntwo\\\n"])
+def test_backslash_at_the_end_of_a_cell_is_text(data):
+    assert [text for _, text in read_in_pieces(random.Random(0), data, "a.tsv")] == data.splitlines()
+
+
+@pytest.mark.parametrize("layout", [Layout.LINES, Layout.CSV])
+def test_carriage_returns_end_records_before_a_final_line_feed(layout):
+    found = read_in_pieces(random.Random(0), b"1,a\r2,b\r3,c\n", "a.txt", layout=layout)
+
+    assert found == [(1, b"1,a"), (2, b"2,b"), (3, b"3,c")]
 
 
 @pytest.mark.parametrize("name", ["a.log", None])
