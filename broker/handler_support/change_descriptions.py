@@ -29,7 +29,7 @@ from millstream.protocol.config_numbers import AlterOperation, ResourceType
 # How many of its logged changes a connection remembers.
 REMEMBERED_MAX = 10_000
 # The commands of wire/mirror_commands.py, and the actions of `ChangeTopics`, that only ask or only hurry the copy.
-_MIRROR_QUESTIONS = ("describe", "plan", "sync", "schemas", "compare", "compare-briefly")
+_MIRROR_QUESTIONS = ("describe", "plan", "plan-alter", "sync", "schemas", "compare", "compare-briefly")
 _MECHANISM_NAMES = {number: name for name, number in SCRAM_MECHANISMS.items()}
 _NO_ANSWER = Result("unknown", "NO_ANSWER")
 

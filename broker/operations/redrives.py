@@ -40,6 +40,9 @@ NO_COPY = "the record was deleted, and its dead letter has no copy"
 # How many dead letters are written back to their topic in one step. They all go to the same partition.
 LETTERS_AT_ONCE = 200
 
+_TITLE = "Give failed jobs back to {}"
+_LOSS = "The jobs are written to {} again, for every group that reads there."
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Choice:
@@ -97,6 +100,12 @@ class Redrive(Plan):
         return Result(outcome, [ClientError(f"{count_text(len(outcome.refused), 'record')} could not be given back")])
 
 
+def plan_uncounted_redrive(group: str, queue: str, choice: Choice) -> Redrive:
+    """For a user who has decided already, so that the queue is read only once."""
+    title = _TITLE.format(group)
+    return Redrive(title=title, losses=[_LOSS.format("their topics")], group=group, queue=queue, choice=choice)
+
+
 def plan_redrive(
     client: Client, group: str, queue: str, choice: Choice, *, listed_max: float = math.inf, read_s: float = math.inf
 ) -> Redrive:
@@ -111,10 +120,8 @@ def plan_redrive(
     problems, count = found.problems(sources), sources.total()
     topics = sorted({topic for topic, _ in sources.keys() - problems.keys()})
     return Redrive(
-        title=f"Give failed jobs back to {group}",
-        losses=[f"The jobs are written to {name_some(topics)} again, for every group that reads there."]
-        if topics
-        else [],
+        title=_TITLE.format(group),
+        losses=[_LOSS.format(name_some(topics))] if topics else [],
         counts=[f"Jobs that are sent at once: {count:,}."],
         notes=[f"{count_text(sources[one], 'record')} cannot be given back: {why}." for one, why in problems.items()],
         group=group,

@@ -1,8 +1,8 @@
-"""Deletes the subjects of a schema registry, and changes their settings."""
+"""Registers schemas, deletes the subjects of a schema registry, and changes their settings."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -20,6 +20,35 @@ Ask = Callable[[str, str, Any], Any]
 
 class NoSuchSubject(ClientError):
     """The registry lacks the subject, or the version."""
+
+
+class Registered(NamedTuple):
+    version: int
+    schema_id: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Registration(Plan):
+    """`request` is the body for the registry, which refuses a schema that is not compatible. So nothing is lost."""
+
+    ask: Ask
+    subject: str
+    request: Mapping[str, Any]
+
+    def apply(self, client: Client, report: Report = SILENT) -> Result[Registered]:
+        path = f"/subjects/{quoted(self.subject)}"
+        answer = self.ask("POST", f"{path}/versions", self.request)
+        # Older registries answer only with the id.
+        stored = answer if "version" in answer else self.ask("POST", path, self.request)
+        if stored is None:
+            raise ClientError(f"the schema registry accepted the schema of {self.subject}, but does not show it")
+        return Result(Registered(stored["version"], answer["id"]))
+
+
+def plan_registration(ask: Ask, subject: str, request: Mapping[str, Any]) -> Registration:
+    return Registration(
+        title=f"Register a schema of {subject}, unless it has it", ask=ask, subject=subject, request=request
+    )
 
 
 class Deleted(NamedTuple):

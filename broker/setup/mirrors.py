@@ -5,11 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from functools import partial
 
-from msgspec.structs import replace
-
 from millstream.broker.client.client import Client
-from millstream.broker.client.mirrors import Declared, send_command
 from millstream.broker.operations.mirror_settings import DEFINITIONS
+from millstream.broker.operations.mirrors import MirrorDeclaration, plan_declaration
 from millstream.broker.setup.description import Mirror, SetupError
 from millstream.broker.setup.plan import Change, HeldMirrorSetting, SetupPlan, refused_at
 from millstream.broker.text.mirror_secrets import is_secret
@@ -26,7 +24,8 @@ def plan_mirrors(plan: SetupPlan, client: Client, mirrors: Mapping[str, Mirror],
             raise SetupError(mirror.place, "only Millstream runs mirrors: apply this entry to the Millstream cluster")
         command = DeclareMirror(name, mirror.texts, checks_now, declared=list(mirrors))
         with refused_at(mirror.place):
-            found = send_command(client, replace(command, dry_run=True), Declared)
+            declaration = plan_declaration(client, command)
+        found = declaration.difference
         if found.conflict:
             plan.conflicts.append(f"{mirror.place}: mirror {name} stays as it is: {found.conflict}")
             plan.held_back += [HeldMirrorSetting(name, key, text) for key, text in mirror.texts.items()]
@@ -34,12 +33,12 @@ def plan_mirrors(plan: SetupPlan, client: Client, mirrors: Mapping[str, Mirror],
             renamed = [f"renamed from {found.former_name}"] if found.former_name else []
             detail = ", ".join([*renamed, *_described(mirror.texts, found.changed)])
             change = Change("create" if found.is_new else "alter", "mirror", name, detail)
-            plan.add(change, partial(_declare, client, mirror, command, plan.warnings))
+            plan.add(change, partial(_declare, client, mirror, declaration, plan.warnings))
 
 
-def _declare(client: Client, mirror: Mirror, command: DeclareMirror, warnings: list[str]) -> bool:
+def _declare(client: Client, mirror: Mirror, declaration: MirrorDeclaration, warnings: list[str]) -> bool:
     with refused_at(mirror.place):
-        made = send_command(client, command, Declared)
+        made = declaration.apply(client).done
     warnings += [f"mirror {mirror.name}: {each}" for each in made.warnings]
     return bool(made.changed or made.former_name)
 

@@ -36,6 +36,10 @@ class AlterMirror(msgspec.Struct, tag="alter"):
         return f"AlterMirror({self.name!r})"
 
 
+class PlanAlteration(AlterMirror, tag="plan-alter"):
+    """Ask whether `AlterMirror` would succeed."""
+
+
 class DeclareMirror(msgspec.Struct, tag="declare"):
     """Create a mirror of a set-up file, or give it these settings. Its other settings stay. The result is `Declared`.
 
@@ -125,6 +129,7 @@ Command = (
     CreateMirror
     | PlanMirror
     | AlterMirror
+    | PlanAlteration
     | DeclareMirror
     | ChangeTopics
     | SyncMirror

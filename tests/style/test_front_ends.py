@@ -29,7 +29,7 @@ READING = {
     ApiKey.STREAMS_GROUP_DESCRIBE,
 }
 # One key carries both questions and changes, so it cannot tell them apart.
-MIXED = {PrivateApiKey.APPLIED_SETUP, PrivateApiKey.CHECK_LOG, PrivateApiKey.MIRRORS, PrivateApiKey.SCHEMA_REGISTRY}
+MIXED = {PrivateApiKey.APPLIED_SETUP, PrivateApiKey.MIRRORS, PrivateApiKey.SCHEMA_REGISTRY}
 # These are ordinary clients, which have nothing to plan: `consume --group`, and the producer of seed data.
 CLIENTS = {"GroupConsumer", "write_once"}
 
@@ -43,6 +43,16 @@ def test_front_ends_send_no_request_that_changes_something():
 
     assert {"delete_topics", "alter_configs", "Producer", "UpdateFeaturesRequest"} <= senders
     assert not found
+
+
+def test_front_ends_send_no_command_to_a_mirror():
+    files = [file for file in product_files() if file.name.startswith(FRONT_ENDS)]
+
+    imports = [(file.name, node) for file in files for node in file.nodes if isinstance(node, ast.ImportFrom)]
+    of_mirrors = [(name, node) for name, node in imports if node.module == "millstream.broker.client.mirrors"]
+
+    assert of_mirrors
+    assert not [name for name, node in of_mirrors for alias in node.names if alias.name == "send_command"]
 
 
 def senders_of_changes():

@@ -65,12 +65,13 @@ def effect_of(plan: Plan, button: str, **others: Any) -> Effect:
     return Effect(button=button, **{**said, "name": plan.name, **others})
 
 
-def obtain_consent(form: Form, plan: Plan, button: str, **others: Any) -> None:
+def obtain_consent(form: Form, plan: Plan, button: str, *, has_preview: bool = False, **others: Any) -> None:
     """Raises Unconfirmed or HttpError unless `form` has the consent that `plan` needs. `others` are as for `effect_of`.
 
-    A page shows every loss first, because the next page has no place for it."""
+    A page shows every loss first, because the next page has no place for it. A change that `has_preview` is made only
+    as that has shown it, also if it loses nothing."""
     assert plan.name or plan.consent is not Consent.ACCEPTANCE
-    if is_from_page(form) and (plan.losses or plan.name or plan.consent is not Consent.NONE):
+    if is_from_page(form) and (has_preview or plan.losses or plan.name or plan.consent is not Consent.NONE):
         confirm(form, effect_of(plan, button, **others))
     if plan.name:
         require_name(form, plan.name, plan.losses)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
+from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import (
     ACCEPT_LOSS,
     STALLED,
@@ -51,10 +53,10 @@ from millstream.broker.extensions.console.rendering.layout import (
 from millstream.broker.extensions.console.rendering.times import time_element
 from millstream.broker.metadata.mirrors import MirrorState
 from millstream.broker.network.http import HttpError
-from millstream.broker.operations.mirrors import FINAL, MirrorChange, change_of
+from millstream.broker.operations.mirrors import FINAL, MirrorChange, change_of, preview_of
 from millstream.broker.security import DESCRIBE_CLUSTER
 from millstream.broker.text.printing import count_text
-from millstream.broker.wire.mirror_commands import ChangeTopics, Command, DescribeMirrors
+from millstream.broker.wire.mirror_commands import ChangeTopics, DescribeMirrors
 from millstream.protocol.messages.internal import MirrorsRequest
 
 ACTIONS = {
@@ -79,8 +81,6 @@ _SITE_STYLES = {
     SiteState.UNKNOWN: "state",
     SiteState.OK: "state good",
 }
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -114,7 +114,8 @@ async def mirror_list(visitor: Visitor, name: str = "", skip: int = 0) -> list[M
     if not existing:
         return []
     wanted = DescribeMirrors(name, skip=skip, rows_max=ROWS_MAX if name else 0)
-    found = await _send(visitor, wanted, list[MirrorStatus])
+    response = await visitor.call(MirrorsRequest(command=msgspec.json.encode(wanted)))
+    found = msgspec.json.decode(response.result, type=list[MirrorStatus])
     if name and not found:
         raise HttpError(HTTPStatus.NOT_FOUND, f"there is no mirror {name} any more")
     return found
@@ -128,34 +129,40 @@ async def site_list(visitor: Visitor) -> list[Site]:
 
 
 async def plan_change(visitor: Visitor, name: str, parameters: Mapping[str, str]) -> MirrorPlan:
-    change = _change(name, parameters, dry_run=True)
-    outcome = await _send(visitor, change, Outcome)
+    change = _change(name, parameters)
+    outcome = await _ask_mirror(visitor, partial(preview_of, command=change))
     [mirror] = await mirror_list(visitor, name)
     lag = mirror.totals.lag if mirror.totals else None
     return MirrorPlan(name, change.action, change.topics, outcome.topics, outcome.messages, outcome.refusals, lag)
 
 
 async def change_mirror(visitor: Visitor, name: str, form: Mapping[str, str]) -> None:
-    command = _change(name, form, dry_run=False)
+    command = _change(name, form)
+    plan = MirrorChange(command=command)
     if command.action in FINAL and is_from_page(form):
         preview = await plan_change(visitor, name, form)
         if preview.refusals:
             raise HttpError(HTTPStatus.BAD_REQUEST, " ".join(preview.refusals))
         obtain_consent(form, _planned(preview), **_appearance(preview))
     else:
-        obtain_consent(form, MirrorChange(command=command), command.action.capitalize())
-    outcome = await _send(visitor, command, Outcome)
+        obtain_consent(form, plan, command.action.capitalize())
+    outcome = await _ask_mirror(visitor, lambda client: plan.apply(client).done)
     if outcome.refusals:
         raise HttpError(HTTPStatus.BAD_REQUEST, " ".join(outcome.refusals))
 
 
-def _change(name: str, parameters: Mapping[str, str], *, dry_run: bool) -> ChangeTopics:
-    return ChangeTopics(name, one_of(parameters, "action", ACTIONS), parameters.get("topics") or ".*", dry_run)
+def _change(name: str, parameters: Mapping[str, str]) -> ChangeTopics:
+    return ChangeTopics(name, one_of(parameters, "action", ACTIONS), parameters.get("topics") or ".*")
 
 
-async def _send(visitor: Visitor, command: Command, result: type[T]) -> T:
-    response = await visitor.call(MirrorsRequest(command=msgspec.json.encode(command)))
-    return msgspec.json.decode(response.result, type=result)
+async def _ask_mirror(visitor: Visitor, work: Callable[[Client], Outcome]) -> Outcome:
+    """Like `run_operation`, but a command that the mirror refuses is a bad request."""
+    try:
+        return await run_operation(visitor, work)
+    except HttpError as error:
+        if error.status != HTTPStatus.CONFLICT:
+            raise
+        raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
 
 
 def mirrors_page(mirrors: Sequence[MirrorStatus], sites: Sequence[Site] = ()) -> Html:

@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from millstream.broker.client.acls import only
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import Alterations
-from millstream.broker.client.mirrors import Outcome, send_command
 from millstream.broker.client.quotas import comparable, describe_quotas
 from millstream.broker.client.users import describe_users
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.operations.access import AccessChange
+from millstream.broker.operations.mirrors import MirrorChange
 from millstream.broker.operations.settings import SettingsChange
 from millstream.broker.operations.topics import TopicDeletion
 from millstream.broker.setup.description import Setup
@@ -53,4 +53,4 @@ def remove_topics(client: Client, image: MetadataImage, topics: Sequence[str]) -
     if topics:
         TopicDeletion(topics=topics).apply(client).require_complete()
     for name in image.mirrors:
-        send_command(client, DeleteMirror(name), Outcome)
+        MirrorChange(command=DeleteMirror(name)).apply(client)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from http import HTTPStatus
+from typing import Any
 
 import msgspec
 
@@ -26,6 +27,7 @@ from millstream.broker.extensions.console.confirmation import (
     confirm,
     effect_of,
     is_from_page,
+    obtain_consent,
     preview_page,
 )
 from millstream.broker.extensions.console.gateway.partition_logs import LogReader
@@ -202,7 +204,7 @@ async def move_partitions(visitor: Visitor, form: Mapping[str, str]) -> None:
     if is_from_page(form) and moves:
         if not planned.replaced and all(list(move.before) == move.after for move in planned.moves):
             raise Unchanged("the replicas are there already")
-        confirm(form, _effect(planned, MovePlan(moves, len(moves))))
+        obtain_consent(form, planned, has_preview=True, **_appearance(planned, MovePlan(moves, len(moves))))
 
     def work(client: Client) -> None:
         try:
@@ -324,10 +326,10 @@ async def move_effect(visitor: Visitor, plan: MovePlan) -> Effect:
     planned = await run_operation(
         visitor, lambda client: operations.plan_moves(client, plan.moves, None, plan.left_out)
     )
-    return _effect(planned, plan)
+    return effect_of(planned, **_appearance(planned, plan))
 
 
-def _effect(planned: operations.MovePlan, plan: MovePlan) -> Effect:
+def _appearance(planned: operations.MovePlan, plan: MovePlan) -> dict[str, Any]:
     moves = planned.moves
     known = [each.bytes for each in moves if each.bytes is not None]
     copied = at_least(sum(known), is_complete=len(known) == len(moves), text=size)
@@ -337,16 +339,14 @@ def _effect(planned: operations.MovePlan, plan: MovePlan) -> Effect:
         counts.append(
             f"These are the first {len(moves)} of {plan.total:,} moves. Make another plan when they are complete."
         )
-    return effect_of(
-        planned,
-        f"Change {count_text(len(moves), 'partition')}",
-        basis=[sorted((move.topic, move.partition, move.before, move.after) for move in moves), planned.replaced],
-        counts=counts,
-        notes=[*planned.notes, *plan.notes],
-        details=table(("Topic", "#Partition", "On nodes now", "Then", "#Copied"), map(_planned_row, moves[:MOVES_MAX]))
-        if moves
-        else None,
-    )
+    details = table(("Topic", "#Partition", "On nodes now", "Then", "#Copied"), map(_planned_row, moves[:MOVES_MAX]))
+    return {
+        "button": f"Change {count_text(len(moves), 'partition')}",
+        "basis": [sorted((move.topic, move.partition, move.before, move.after) for move in moves), planned.replaced],
+        "counts": counts,
+        "notes": [*planned.notes, *plan.notes],
+        "details": details if moves else None,
+    }
 
 
 def _planned_row(move: Move) -> Sequence[object]:

@@ -6,15 +6,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
+from typing import Any
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.extensions.console.confirmation import (
-    Effect,
     Form,
     Unchanged,
-    confirm,
-    effect_of,
     is_from_page,
     obtain_consent,
 )
@@ -106,7 +104,7 @@ async def reset(visitor: Visitor, group: GroupView, form: Form, warn: Callable[[
         raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason)
     plan = await run_operation(visitor, partial(plan_reset, group=group.group, target=wanted), TIMEOUT_S)
     if is_from_page(form) and not plan.obstacle:
-        confirm(form, reset_effect(plan, []))
+        obtain_consent(form, plan, has_preview=True, **reset_appearance(plan, []))
         if not plan.losses and all(each.before == each.after for each in plan.offsets):
             raise Unchanged("the group has these offsets already")
     await run_operation(visitor, plan.apply, TIMEOUT_S)
@@ -124,19 +122,18 @@ def _without_leader(partitions: Iterable[TopicPartition], leaders: Mapping[Topic
     return [f"Without a leader: {name_partitions(names)}."] if names else []
 
 
-def reset_effect(plan: Reset, notes: Sequence[str]) -> Effect:
+def reset_appearance(plan: Reset, notes: Sequence[str]) -> dict[str, Any]:
     rows = [(each.topic, each.partition, *_offset_cells(each)) for each in plan.offsets[:ROWS_MAX]]
-    return effect_of(
-        plan,
-        "Change the offsets",
-        basis=[(each.topic, each.partition, each.before, each.after) for each in plan.offsets],
-        counts=plan.counts or ["No message is skipped or read again." if rows else "No offset can be changed."],
-        notes=notes,
-        details=join(
+    return {
+        "button": "Change the offsets",
+        "basis": [(each.topic, each.partition, each.before, each.after) for each in plan.offsets],
+        "counts": plan.counts or ["No message is skipped or read again." if rows else "No offset can be changed."],
+        "notes": notes,
+        "details": join(
             table(("Topic", "#Partition", "#Now", "#New", "What happens"), rows),
             rest_line(len(plan.offsets), "first partitions"),
         ),
-    )
+    }
 
 
 def _offset_cells(each: NewOffset) -> tuple[str, str, str]:

@@ -7,12 +7,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from heapq import nlargest
 
-from millstream.broker.extensions.console.confirmation import preview_page
+from millstream.broker.extensions.console.confirmation import effect_of, preview_page
 from millstream.broker.extensions.console.groups.group_actions import (
     ROWS_MAX,
     TARGETS,
     ResetPreview,
-    reset_effect,
+    reset_appearance,
     rest_line,
 )
 from millstream.broker.extensions.console.groups.group_views import (
@@ -239,7 +239,8 @@ def reset_page(preview: ResetPreview, group: GroupView, typed: Mapping[str, str]
     offsets: dict[str, dict[int, int]] = {}
     for each in preview.plan.offsets:
         offsets.setdefault(each.topic, {})[each.partition] = each.after
-    effect, back = reset_effect(preview.plan, preview.notes), address("groups", group.group)
+    effect = effect_of(preview.plan, **reset_appearance(preview.plan, preview.notes))
+    back = address("groups", group.group)
     if obstacle := preview.plan.obstacle:
         details = join(_reset_form(group, typed), effect.details)
         effect = replace(effect, notes=[*effect.notes, as_sentence(obstacle)], details=details)

@@ -10,10 +10,16 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from http import HTTPStatus
+from typing import Any
 
 from millstream.broker.client.share_groups import describe_queue
 from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE, PAUSE
-from millstream.broker.extensions.console.confirmation import Effect, Form, Unchanged, confirm, effect_of, is_from_page
+from millstream.broker.extensions.console.confirmation import (
+    Form,
+    Unchanged,
+    is_from_page,
+    obtain_consent,
+)
 from millstream.broker.extensions.console.gateway.nodes import TIMEOUT_S
 from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_GROUP_SETTINGS
 from millstream.broker.extensions.console.gateway.visitor import Visitor
@@ -183,8 +189,9 @@ class Redriver:
         if is_from_page(form):
             count = partial(plan_redrive, group=group, queue=topic, choice=choice, listed_max=0)
             plan = await run_operation(visitor, count, CLIENT_TIMEOUT_S)
-            # The confirmation posts the number that it has shown, so jobs that fail meanwhile stay.
-            confirm({**form, "count": str(plan.count)}, await _redrive_effect(visitor, plan, groups))
+            if appearance := await _redrive_appearance(visitor, plan, groups):
+                # The confirmation posts the number that it has shown, so jobs that fail meanwhile stay.
+                obtain_consent({**form, "count": str(plan.count)}, plan, has_preview=True, **appearance)
         outcome = (await run_operation(visitor, plan.apply, CLIENT_TIMEOUT_S)).done
         returned, refused = outcome.returned, [reason for _, reason in outcome.refused]
         if refused:
@@ -193,7 +200,7 @@ class Redriver:
             raise HttpError(HTTPStatus.BAD_REQUEST, "this job was given back already")
 
 
-async def _redrive_effect(visitor: Visitor, plan: Redrive, groups: GroupReader) -> Effect | None:
+async def _redrive_appearance(visitor: Visitor, plan: Redrive, groups: GroupReader) -> dict[str, Any] | None:
     """None if there is no job, or if only the queue gets the one job that the user has chosen."""
     readers = [await groups.of_topic(visitor, topic) for topic in plan.topics]
     others = sorted({each.group for found in readers for each in found.groups} - {plan.group})
@@ -206,13 +213,12 @@ async def _redrive_effect(visitor: Visitor, plan: Redrive, groups: GroupReader) 
         else "No other group was found."
     )
     rest = ["Later ones need another redrive."] if plan.is_partial and not plan.choice.name else []
-    return effect_of(
-        plan,
-        f"Give {count_text(plan.count, 'job')} back",
-        losses=[*plan.losses, who],
-        counts=[*plan.counts, *rest],
-        notes=[*plan.notes, *notes],
-    )
+    return {
+        "button": f"Give {count_text(plan.count, 'job')} back",
+        "losses": [*plan.losses, who],
+        "counts": [*plan.counts, *rest],
+        "notes": [*plan.notes, *notes],
+    }
 
 
 async def queue_view(visitor: Visitor, group: GroupView, redriver: Redriver) -> QueueView:

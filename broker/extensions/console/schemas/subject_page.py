@@ -37,7 +37,7 @@ from millstream.broker.extensions.console.rendering.layout import (
 )
 from millstream.broker.metadata import name_some
 from millstream.broker.network.http import HttpError
-from millstream.broker.operations.subjects import SubjectDeletion, plan_change, plan_deletion
+from millstream.broker.operations.subjects import SubjectDeletion, plan_change, plan_deletion, plan_registration
 from millstream.broker.schemas.refusals import TYPES, load_explanation
 from millstream.broker.schemas.values.schemas import AskRegistry
 from millstream.broker.security import WRITE_TOPIC
@@ -126,7 +126,7 @@ async def register(visitor: Visitor, form: Mapping[str, str]) -> str:
             HTTPStatus.BAD_REQUEST, "the subject begins or ends with a space, so it would look like another one"
         )
     try:
-        await call_registry(path, "", body)
+        await run_operation(visitor, plan_registration(blocking_registry(call_registry), subject, content).apply)
     except HttpError as error:
         reason = str(error)
         if error.status == HTTPStatus.CONFLICT:

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from http import HTTPStatus
+from typing import Any
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, UnclearKey
@@ -157,7 +158,7 @@ def erasure_page(plan: Erasure, topic: TopicImage, typed: Fields) -> Html:
     return preview_page(effect, target, fields, address("topics", topic.name))
 
 
-def _shown(plan: Erasure, topic: TopicImage, fields: Fields) -> dict[str, object]:
+def _shown(plan: Erasure, topic: TopicImage, fields: Fields) -> dict[str, Any]:
     rows = [(index, number(values)) for index, values in ErasureView.of(plan).values.items()]
     without_values = "Only tombstones of the key are left on the leaders." if plan.found else NOT_FOUND
     return {

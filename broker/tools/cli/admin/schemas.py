@@ -143,6 +143,7 @@ def create(
     client: Client,
     subject: Subject,
     request: SchemaRequest,
+    dry_run: DryRun = False,
     schema_registry: SchemaRegistry = None,
     as_json: Json = False,
 ) -> None:
@@ -154,27 +155,35 @@ def create(
       millstream schemas create items-value item.json
       millstream schemas create parcels-value parcel.proto --reference address.proto=address:1
     """
-    registry, path = _registry(client, schema_registry), f"/subjects/{_quoted(subject)}"
-    before = registry.get(f"{path}/versions") or ()
+    from millstream.broker.operations.subjects import plan_registration
+    from millstream.broker.tools.cli.plans import REPORT, show_dry_run
+
+    registry = _registry(client, schema_registry)
+    before = registry.get(f"/subjects/{_quoted(subject)}/versions") or ()
+    plan = plan_registration(registry.ask, subject, request)
+    if dry_run:
+        _require_compatible(registry, subject, request)
+        show_dry_run(plan, as_json=as_json)
+        return
     try:
-        registered = registry.ask("POST", f"{path}/versions", request)
+        version, schema_id = plan.apply(client, REPORT).done
     except RegistryRefused as error:
-        if not str(error.code).startswith("409") or (conflict := find_conflict(registry, subject, request)) is None:
-            raise
-        raise ClientError(
-            " ".join(["nothing was created.", *_sentences(registry, subject, request, conflict)])
-        ) from None
-    # Older registries answer only with the id.
-    found = registered if "version" in registered else registry.ask("POST", path, request)
-    if found is None:
-        raise ClientError(f"the schema registry accepted the schema of {subject}, but does not show it")
-    is_new = found["version"] not in before
-    place = f"version {found['version']} of {subject}, with the id {registered['id']}"
+        if str(error.code).startswith("409"):
+            _require_compatible(registry, subject, request)
+        raise
+    is_new = version not in before
+    place = f"version {version} of {subject}, with the id {schema_id}"
     show_result(
-        {"subject": subject, "version": found["version"], "id": registered["id"], "created": is_new},
+        {"subject": subject, "version": version, "id": schema_id, "created": is_new},
         f"Created {place}." if is_new else f"Nothing was changed: this schema is {place}.",
         as_json=as_json,
     )
+
+
+def _require_compatible(registry: RegistryClient, subject: str, request: SchemaRequest) -> None:
+    if (conflict := find_conflict(registry, subject, request)) is not None:
+        sentences = _sentences(registry, subject, request, conflict)
+        raise ClientError(" ".join(["nothing was created.", *sentences])) from None
 
 
 @app.command("check")

@@ -13,7 +13,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import is_share_group
 from millstream.broker.operations.dead_letters import DeadLetter
 from millstream.broker.operations.redrive_progress import Interrupted
-from millstream.broker.operations.redrives import Choice, Redrive, plan_redrive
+from millstream.broker.operations.redrives import Choice, Redrive, plan_redrive, plan_uncounted_redrive
 from millstream.broker.tools.cli.options import Json, parse_partitions
 from millstream.broker.tools.cli.output import counted, progress_bar, raise_all, say, show_json, show_rows
 from millstream.broker.tools.cli.plans import REPORT, obtain_consent
@@ -71,7 +71,7 @@ def redrive(
         limit=limit,
     )
     if execute:
-        _give_back(client, Redrive(group=group, queue=queue, choice=choice), as_json=as_json)
+        _give_back(client, plan_uncounted_redrive(group, queue, choice), as_json=as_json)
         return
     plan = plan_redrive(client, group, queue, choice)
     _report(plan.interrupted)
@@ -85,6 +85,7 @@ def redrive(
 
 def _give_back(client: Client, plan: Redrive, *, as_json: bool) -> None:
     """Raises ClientError if a record was refused, but only after all other records are written."""
+    obtain_consent(plan, yes=True)  # --execute has given it
     with progress_bar("Giving back", total=None) as advance:
         result = plan.apply(client, replace(REPORT, advance=advance))
     outcome = result.done

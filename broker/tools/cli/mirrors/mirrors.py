@@ -8,7 +8,7 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.mirrors import Outcome, describe_mirror, send_command
+from millstream.broker.client.mirrors import Outcome, describe_mirror
 from millstream.broker.text.topic_names import name_partitions
 from millstream.broker.tools.cli.mirrors.create import alter, create
 from millstream.broker.tools.cli.mirrors.options import Name, Topics, end_with_differences
@@ -20,7 +20,7 @@ from millstream.broker.tools.cli.mirrors.verify import verify
 from millstream.broker.tools.cli.options import DryRun, Yes
 from millstream.broker.tools.cli.other_tools.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.output import counted, say
-from millstream.broker.wire.mirror_commands import ChangeTopics, DeleteMirror
+from millstream.broker.wire.mirror_commands import ChangeTopics
 
 app = typer.Typer(
     cls=KafkaGroup,
@@ -77,12 +77,12 @@ def recover(client: Client, name: Name, topics: Topics = ".*", dry_run: DryRun =
     from millstream.broker.operations.mirrors import plan_change
     from millstream.broker.tools.cli.plans import obtain_consent
 
-    plan = plan_change(client, ChangeTopics(name, "recover", topics))
-    obtain_consent(plan, yes=yes or dry_run)
+    command = ChangeTopics(name, "recover", topics)
+    obtain_consent(plan_change(client, command), yes=yes or dry_run)
     if dry_run:
         say("This was a dry run, so nothing has changed.")
     else:
-        _change(client, plan.command, "Recovering")
+        _change(client, command, "Recovering")
 
 
 def _change(client: Client, command: ChangeTopics, done: str) -> Outcome:
@@ -114,10 +114,20 @@ app.command("remove-site", cls=KafkaCommand)(remove_site)
 
 
 @app.command("delete", cls=KafkaCommand)
-def delete(client: Client, name: Name, dry_run: DryRun = False) -> None:
-    """Delete a mirror. Its copies must be promoted first. No topic is deleted."""
-    late = compare_with_source(client, ChangeTopics(name, "compare-briefly")).refusals
-    outcome = send_command(client, DeleteMirror(name, dry_run), Outcome)
-    deleted, kept = ("This would delete", "keep") if dry_run else ("Deleted", "kept")
-    say(f"{deleted} {name}, and {kept} {counted(len(outcome.topics), 'topic')} with all records.")
-    say(*outcome.messages, *late)
+def delete(client: Client, name: Name, dry_run: DryRun = False, yes: Yes = False) -> None:
+    """Delete a mirror. Its copies must be promoted first. No topic is deleted.
+
+    At a terminal, the command asks first if an outgoing mirror has records that it has not sent.
+    """
+    from millstream.broker.operations.mirrors import plan_deletion
+    from millstream.broker.tools.cli.plans import REPORT, obtain_consent
+
+    late = compare_with_source(client, name, is_brief=True).refusals
+    plan = plan_deletion(client, name)
+    obtain_consent(plan, yes=yes or dry_run)
+    if dry_run:
+        say(f"This would delete {name}, and keep {counted(len(plan.topics), 'topic')} with all records.", *late)
+        return
+    outcome = plan.apply(client, REPORT).done
+    say(f"Deleted {name}, and kept {counted(len(outcome.topics), 'topic')} with all records.")
+    say(*[message for message in outcome.messages if message not in plan.losses], *late)

@@ -24,7 +24,6 @@ from millstream.broker.tools.cli.mirrors.promote import compare_with_source, not
 from millstream.broker.tools.cli.mirrors.sites import SITE_COLUMNS, show_site, site_row
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import counted, show, show_json, show_rows
-from millstream.broker.wire.mirror_commands import ChangeTopics
 from millstream.protocol import ErrorCode, KafkaError
 
 PARTITION_COLUMNS = {
@@ -149,7 +148,7 @@ def _add_late_records(client: Client, found: MirrorStatus, topics: str) -> list[
     could not be checked."""
     if not any(topic.state == STOPPED for topic in found.topics):
         return []
-    outcome = compare_with_source(client, ChangeTopics(found.name, "compare-briefly", topics))
+    outcome = compare_with_source(client, found.name, topics, is_brief=True)
     if outcome.late or not outcome.messages:
         found.skipped = [*(each for each in found.skipped if each.kind != LATE), *outcome.late]
     return outcome.messages
