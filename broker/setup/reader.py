@@ -52,7 +52,7 @@ from millstream.broker.setup.description import (
 from millstream.broker.setup.likely_mistakes import check_acl, check_variables, refuse, with_checked_subjects
 from millstream.broker.setup.site_entry import site_mirrors
 from millstream.broker.setup.yaml_tree import Node, read_tree
-from millstream.broker.text.amounts import plain_duration
+from millstream.broker.text.amounts import plain_byte_rate, plain_duration
 from millstream.broker.text.files import read_text_file
 from millstream.broker.text.mirror_secrets import is_secret
 from millstream.broker.text.topic_names import is_internal
@@ -511,7 +511,7 @@ def _check_entity(names: Mapping[str, Node]) -> None:
 
 
 def _rate(node: Node) -> float:
-    text = node.text()
+    text = plain_byte_rate(node.name, node.text())
     if not re.fullmatch(r"[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?", text) or not 0 < float(text) < math.inf:
-        raise node.mistake(f"{node.name} must be a number above 0 without a unit, such as 1048576, not {text!r}")
+        raise node.mistake(f"{node.name} must be a number above 0, such as 1000000 or for bytes 1MB, not {text!r}")
     return float(text)

@@ -310,7 +310,7 @@ users: {carol: {password: c}}
 acls:
   - {allow: ["User:carol", "User:dave"], operations: read, topics: mail}
 quotas:
-  - {user: carol, producer_byte_rate: 1000000}
+  - {user: carol, producer_byte_rate: 1MB}
 """
     more = """\
 topics: {mail: }

@@ -3,12 +3,14 @@
 from contextlib import closing
 
 import pytest
+from confluent_kafka import Producer
 from support.failed_jobs import fail_jobs
 from support.processes.console_client import ConsoleClient, console_url
 from support.processes.ports import free_ports
 from support.processes.secure_broker import ALICE, PASSWORD, SecureBroker
 from support.thread_node import NOW_MS, ThreadNode
 from support.toolchains.browser import Tab
+from support.waiting import DEADLINE_S
 
 import millstream
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
@@ -193,3 +195,50 @@ def test_user_signs_in_over_tls_and_learns_of_its_deletion(tmp_path):
         admin.change("/access/users/delete", name=user)
 
         tab.see("You are no longer signed in")
+
+
+def test_user_with_permissions_for_one_topic_erases_a_key_there(tmp_path):
+    settings = {
+        "admin.port": "0",
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": f"User:{ALICE}",
+    }
+    broker, login = SecureBroker(tmp_path), {"username": "support", "password": "secret"}
+    broker.settings |= settings
+    with broker, closing(Tab(httpCredentials=login)) as tab:
+        admin = ConsoleClient(console_url(broker.log_path), (ALICE, PASSWORD))
+        admin.change("/access/users", name="support", password="secret")
+        admin.change("/topics", name="people", partitions=1, settings="cleanup.policy=compact")
+        for key in ("ann", "bob"):
+            admin.change("/topics/people/messages", key=key, value=f"address of {key}")
+        for operation in ("read", "write", "describe_configs", "delete"):
+            acl = {"principal": "User:support", "resource": "topic", "name": "people", "operation": operation}
+            admin.change("/access/acls", **acl, host="*", permission="allow", pattern="literal")
+
+        tab.open(f"{admin.url}/topics/people")
+        tab.click("Erase a key")
+        tab.run("page.getByLabel('Key to erase').fill('ann')")
+        tab.run("page.getByLabel('Key to erase').press('Enter')")
+        tab.fill(".confirmation [name=confirm]", "people")
+        tab.go("Erase the key")
+
+        page = admin.page("/topics/people")
+        assert ("address of ann" in page, "address of bob" in page) == (False, True)
+
+
+def test_long_error_of_one_client_breaks_no_name_of_a_user(node, console, tab, topic):
+    node.create(topic, configs={"max.message.bytes": "100"})
+    producer = Producer({"bootstrap.servers": node.bootstrap, "client.id": topic})
+    producer.produce(topic, bytes(1000))
+    producer.flush(DEADLINE_S)
+
+    tab.open(f"{console.url}/clients")
+    tab.see("MESSAGE_TOO_LARGE")
+
+    line_counts = """page.locator('#live tbody td:nth-child(2)').evaluateAll((cells) => cells.map((cell) => {
+        const range = document.createRange();
+        range.selectNodeContents(document.createTreeWalker(cell, NodeFilter.SHOW_TEXT).nextNode());
+        return [range.toString().trim(), range.getClientRects().length];
+    }))"""
+    assert tab.run("page.viewportSize().width") == 1280
+    assert {tuple(each) for each in tab.run(line_counts.replace("\n", " "))} == {("ANONYMOUS", 1)}
