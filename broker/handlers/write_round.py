@@ -29,9 +29,10 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handlers.forward import PRODUCE_VERSION, produce_for
 from millstream.broker.log import AppendOrigin, LogConfig, limits_of, validate
-from millstream.broker.metadata import METADATA_VERSION, NO_LEADER, SITES_MIN_LEVEL
+from millstream.broker.metadata import METADATA_VERSION, NO_LEADER, SITES_MIN_LEVEL, is_internal
 from millstream.broker.network import PeerUnreachable
 from millstream.broker.network.request import CloseConnection, RequestContext, Session
+from millstream.broker.partition import refusal_of_clients
 from millstream.broker.security import WRITE_TOPIC, WRITE_TRANSACTIONAL_ID
 from millstream.broker.transactions import NO_PRODUCER_ID, V2
 from millstream.broker.wire.progress_tables import require_lasting
@@ -182,6 +183,9 @@ class _Round:
         partition = image.partition(*_partition_of(batch))
         if partition is None:
             raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the partition does not exist")
+        mirror = image.mirror_of(image.topics_by_name[batch.topic].topic_id, batch.partition)
+        if mirror or is_internal(batch.topic):
+            raise refusal_of_clients(batch.topic, mirror)
         if partition.leader == NO_LEADER:
             raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, "the partition has no leader")
         min_isr = effective_min_isr(config.min_insync_replicas, image.machine_count(partition))

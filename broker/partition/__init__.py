@@ -24,7 +24,7 @@ from millstream.broker.partition.isr import FollowerProgress
 from millstream.broker.partition.large_batches import LargeBatches
 from millstream.broker.partition.leader import IsrState, LeaderRole, Proposal
 from millstream.broker.partition.log_directory_sync import LogDirectorySync
-from millstream.broker.partition.partition import Partition
+from millstream.broker.partition.partition import Partition, refusal_of_clients
 from millstream.broker.partition.remote_records import (
     Doubt,
     RemoteBatches,
@@ -64,6 +64,7 @@ __all__ = [
     "TruncationQueue",
     "WholeLog",
     "high_watermarks_of",
+    "refusal_of_clients",
     "require_accepted",
     "restart_at",
     "truncate_to_leader",

@@ -4,6 +4,8 @@ from contextlib import ExitStack
 from functools import partial
 
 import pytest
+from support.mirrors.on_threads import TopicMirror
+from support.plan_cases import two_nodes
 from support.thread_node import NOW_MS, ThreadNode, controller_and_brokers
 from support.waiting import wait_until
 
@@ -113,6 +115,82 @@ def test_nothing_is_appended_when_one_batch_is_refused(centre, topic, write, cod
 
     assert [(number, error.partition[1], error.code) for number, error in refused.value.refusals] == [(1, *write, code)]
     assert appended(centre, topic) == [b"a"]
+
+
+def refusals_beside(node, topic, refused_topic):
+    """The errors of a round with a batch for each topic. Consumers of `topic` must get nothing of it."""
+    producer = RoundProducer(node.client, topic)
+    producer.write({(topic, 0): batch(b"a"), (refused_topic, 0): batch(b"b")})
+    with pytest.raises(RoundRefused) as refused:
+        send(producer, topic)
+    assert appended(node, topic) == []
+    return [(error.partition[0], error.code) for _, error in refused.value.refusals]
+
+
+def test_nothing_is_appended_beside_a_batch_for_a_topic_of_the_broker(centre, topic):
+    internal = "__transaction_state"
+
+    assert refusals_beside(centre, topic, internal) == [(internal, ErrorCode.INVALID_TOPIC_EXCEPTION)]
+
+
+def test_nothing_is_appended_beside_a_batch_for_a_read_only_copy(centre, topic, tmp_path):
+    with ThreadNode(tmp_path) as source, TopicMirror(source, centre, "copied") as mirror:
+        source.create("copied", "a")
+        mirror.follow()
+
+        assert refusals_beside(centre, topic, "copied") == [("copied", ErrorCode.POLICY_VIOLATION)]
+
+
+def test_nothing_is_appended_beside_a_batch_that_the_site_may_not_write(tmp_path):
+    settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+    with ThreadNode(tmp_path, settings | {"allow.everyone.if.no.acl.found": "true"}) as node:
+        for name in ("readings", "readings.table", "secret"):
+            node.create(name, configs=COMPACT)
+        assert not run(
+            [
+                "acls",
+                "create",
+                "--allow",
+                "User:other",
+                "--operation",
+                "write",
+                "--topic",
+                "secret",
+                "-b",
+                node.bootstrap,
+            ]
+        )
+
+        assert refusals_beside(node, "readings", "secret") == [("secret", ErrorCode.TOPIC_AUTHORIZATION_FAILED)]
+
+
+@pytest.mark.parametrize(
+    ("replicas", "code"), [([2], ErrorCode.LEADER_NOT_AVAILABLE), ([1, 2], ErrorCode.NOT_ENOUGH_REPLICAS)]
+)
+def test_nothing_is_appended_beside_a_batch_for_a_partition_that_is_not_available(tmp_path, replicas, code):
+    with two_nodes(tmp_path) as node:
+        for name in ("readings", "readings.table"):
+            node.create(name, configs=COMPACT)
+        RoundProducer(node.client, "readings")  # which creates the coordinator's topic on this node
+        with node.second:
+            wait_until(lambda: node.client.brokers() == [1, 2])
+            node.create("away", assignment=[replicas], configs={"min.insync.replicas": "2"})
+        wait_until(lambda: node.client.brokers() == [1])
+
+        assert refusals_beside(node, "readings", "away") == [("away", code)]
+
+
+@pytest.mark.parametrize("has_batches", [True, False])
+def test_round_needs_both_a_producer_id_and_batches(centre, topic, has_batches):
+    begun, request = ask(centre, topic), WriteRoundRequest(transactional_id=topic, timeout_ms=20_000)
+    if has_batches:
+        request.batches = [RoundBatch(topic=topic, records=batch(b"a")(0, 0, 0)[0])]
+    else:
+        request.producer_id, request.producer_epoch = begun.producer_id, begun.producer_epoch
+
+    response = centre.client.transaction_coordinator(topic).send(request, WriteRoundResponse)
+
+    assert (response.error_code, appended(centre, topic)) == (ErrorCode.INVALID_REQUEST, [])
 
 
 @pytest.mark.parametrize(
