@@ -21,6 +21,8 @@ from millstream.broker.record_files.lines import LINE_BYTES_MAX, Lines, WrongFor
 CSV_COLUMNS = ("partition", "offset", "time", "key", "value", "headers")
 # A quotation mark that is not closed within so many bytes does not begin a cell.
 ROW_BYTES_MAX = 1024 * 1024
+# If more lines with a backslash at their end are no row together, each is one. Trying all beginnings is quadratic.
+RETRIED_LINES_MAX = 16
 # Only the ends of rows matter. So all delimiters become commas, and spaces around quoted cells are left out.
 _CSV, _TSV = bytes.maketrans(b";\t|", b",,,"), bytes.maketrans(b",\t", b"_,")
 _QUOTED_CELL = re.compile(r'(?<![^,\n])(?:"[^"]*")+')
@@ -49,6 +51,7 @@ class CsvRows:
         self._table = _TSV if suffix == ".tsv" else _CSV
         self._lines: list[bytes] = []
         self._is_last = False
+        self._unjoined_end = 0  # no backslash continues a line before the one with this number
         self._first_tabs = -1  # how many tabs the first line has
         csv.field_size_limit(max(LINE_BYTES_MAX, csv.field_size_limit()))
 
@@ -92,25 +95,22 @@ class CsvRows:
     def _length(self, start: int, number: int) -> int:
         """The number of lines of the row that begins at `start`, which is the line `number`. 0 if it is invalid."""
         length = self._length_by_quotes(start)
-        if length <= 1 and _is_continued(self._lines[start]) and (joined := self._length_by_backslashes(start)) != 1:
-            length = joined
+        if length <= 1 and number >= self._unjoined_end and _is_continued(self._lines[start]):
+            joined, line_count = self._length_by_backslashes(start)
+            if joined != 1:
+                length = joined
+            elif line_count > RETRIED_LINES_MAX:
+                self._unjoined_end = number + line_count - 1
         return length or int(number <= self._skipped_lines)
 
-    def _length_by_backslashes(self, start: int) -> int:
-        """0 if the lines can be one row or several."""
+    def _length_by_backslashes(self, start: int) -> tuple[int, int]:
+        """0 if the lines can be one row or several. Also returns how many lines the backslashes connect."""
         # A delimiter that only one of these rows has is text.
         wanted = _preferring_tabs(_shape_of(self._first) & _shape_of(self._previous) or _shape_of(self._previous))
         lines = self._continued(start, wanted)
         if not wanted:  # there is no row before, or only a title
             wanted = _preferring_tabs(_shape_of(b"\n".join(self._continued(start + len(lines), wanted))))
-        if wanted:
-            fitting = wanted & _shape_of(b"\n".join(lines))
-            return len(lines) if fitting and wanted & _shape_of(lines[0]) <= fitting else 1
-        if _is_continued(lines[-1]):  # MySQL ends its last row
-            return 1
-        shapes = [_preferring_tabs(_shape_of(line)) for line in lines]
-        are_alike = len(lines) > 1 and all(shape == shapes[0] for shape in shapes)
-        return 0 if are_alike else len(lines)
+        return _length_of_row(lines, wanted), len(lines)
 
     def _continued(self, start: int, wanted: _Shape) -> list[bytes]:
         """The lines that backslashes join, until they are too many for a row of the `wanted` shape."""
@@ -184,6 +184,19 @@ def have_equal_columns(rows: Iterable[bytes]) -> bool:
         if not common:
             return False
     return True
+
+
+def _length_of_row(lines: list[bytes], wanted: _Shape) -> int:
+    """The result of `_length_by_backslashes` for lines that backslashes connect, beside rows of the `wanted` shape."""
+    if wanted:
+        fitting, fitting_alone = wanted & _shape_of(b"\n".join(lines)), wanted & _shape_of(lines[0])
+        if fitting_alone and lines[0].endswith(b"\r"):  # MySQL writes its backslash directly before the line feed
+            return 1
+        return len(lines) if fitting and fitting_alone <= fitting else 1
+    if _is_continued(lines[-1]):  # MySQL ends its last row
+        return 1
+    shapes = [_preferring_tabs(_shape_of(line)) for line in lines]
+    return 0 if all(shape == shapes[0] for shape in shapes) else len(lines)
 
 
 def _is_continued(line: bytes) -> bool:

@@ -43,6 +43,8 @@ def separator_bytes(key_separator: str | None) -> bytes | None:
 
 def have_plain_keys(separator: bytes, lines: bytes) -> bool:
     """A quick proof for `holds_for_all_lines` that `ValueParser` refuses none of these lines without a schema."""
+    if b"\r" in lines and re.search(rb"\r[^\n]", lines):  # carriage returns alone can end the lines
+        return False
     key = rb"[^\n%b]*+" % re.escape(separator[:1])
     return re.search(rb'\n(?![^\s{\["]%b%b|\Z)' % (key, re.escape(separator)), lines) is None
 

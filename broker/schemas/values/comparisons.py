@@ -142,4 +142,19 @@ def _as_text(value: object) -> str | None:
 
 
 def _equals_json(bound: object, value: object) -> bool | None:
-    return None if value is None and bound is not None else value == bound
+    return None if value is None and bound is not None else _is_same_json(bound, value)
+
+
+def _is_same_json(bound: object, value: object) -> bool:
+    """Unlike Python's `==`, it takes no boolean for a number, and a binary fraction for the number that is printed."""
+    if isinstance(bound, list):
+        return isinstance(value, list) and len(value) == len(bound) and all(map(_is_same_json, bound, value))
+    if isinstance(bound, dict):
+        if not isinstance(value, dict) or value.keys() != bound.keys():
+            return False
+        return all(_is_same_json(bound[name], value[name]) for name in bound)
+    if isinstance(bound, bool) or isinstance(value, bool):
+        return value is bound
+    if isinstance(bound, int | Decimal) and isinstance(value, float):
+        return _as_number(Decimal(bound), value) == bound
+    return value == bound

@@ -185,3 +185,17 @@ def test_damaged_input_has_one_outcome(name):
         text = text[:start] + rng.choice([*SIGNS, "\r", "\x1a"]) + text[start + rng.choice([0, 1, 999]) :]
 
         assert read_in_pieces(rng, saved(rng, text), name)
+
+
+def test_backslash_before_a_windows_line_end_leaves_a_whole_row_alone():
+    found = read_in_pieces(random.Random(0), b"id,dir\r\n1,C:\\\r\nTotal 1\r\n", "a.csv")
+
+    assert [text for _, text in found] == [b"id,dir", b"1,C:\\", b"Total 1"]
+
+
+def test_lines_that_all_end_with_a_backslash_are_not_read_again_for_each_line():
+    lines = [b"folder%d\\" % number for number in range(30_000)]  # quadratic time would exceed the timeout
+
+    found = outcome([b"\n".join(lines)], "a.csv", ReadOptions(""))
+
+    assert [text for _, text in found] == lines

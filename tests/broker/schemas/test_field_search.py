@@ -210,6 +210,21 @@ def test_float_of_avro_equals_the_number_that_was_written(condition, rows):
     assert search(condition, values, schema) == (rows, [])
 
 
+@pytest.mark.parametrize("kind", ["double", "float"])
+def test_list_of_avro_equals_the_numbers_that_were_written(kind):
+    schema = avro({"x": {"type": "array", "items": kind}})
+    values = encoded(schema, [{"x": [0.1]}, {"x": [0.2]}, {"x": [0.1, 0.1]}])
+
+    assert (search("x=[0.1]", values, schema)[0], search("x!=[0.1]", values, schema)[0]) == ([0], [1, 2])
+
+
+def test_boolean_in_a_list_is_no_number():
+    schema = avro({"x": {"type": "array", "items": "boolean"}})
+    values = encoded(schema, [{"x": [True]}])
+
+    assert (search("x=[1]", values, schema)[0], search("x=[true]", values, schema)[0]) == ([], [0])
+
+
 def test_times_are_exact_to_the_nanosecond():
     values = encoded(SCHEMAS["Protobuf"], [{"at": f"2026-01-31T12:00:00.00000000{digit}Z"} for digit in "012"])
 

@@ -70,6 +70,14 @@ def test_layout_is_named_for_a_table_on_standard_input(command, values, tmp_path
     assert "layout csv" in command("produce", "table", "-F", "json", "--layout", "csv", code=2)
 
 
+def test_file_with_carriage_returns_and_a_line_without_a_key_writes_nothing(command, tmp_path):
+    (file := tmp_path / "records").write_bytes(b"a:1\rb:2\rc\n")
+
+    error = command("produce", "returns", "-K", ":", "--layout", "lines", "-f", str(file), code=1)
+
+    assert error.endswith(" Nothing was written.\n")
+
+
 def test_other_records_are_written_when_the_broker_refuses_some(command, values, tmp_path):
     file = tmp_path / "values"
     file.write_text("\n".join("x" * 3000 if number in (7, 30) else str(number) for number in range(50)) + "\n")
