@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, nullcontext
 from functools import partial
@@ -48,9 +49,13 @@ class Subjects:
         self._new: set[str] = set()
 
     def plan(self, plan: SetupPlan) -> None:
+        out_of_order = self._out_of_order()
         for subject in self._subjects.values():
             is_level_new = self._plan_level(plan, subject)
             if self._find(subject):
+                continue
+            if subject.key in out_of_order:
+                plan.conflicts.append(f"{subject.place}: {subject.key} is not registered: {out_of_order[subject.key]}")
                 continue
             self._check_text(subject)
             is_new = self._latest(subject.name) is None
@@ -67,6 +72,22 @@ class Subjects:
             else:
                 change = Change("alter", "schema", subject.name, f"earlier version {subject.earlier_version}")
             plan.add(change, partial(self._register, subject))
+
+    def _out_of_order(self) -> dict[str, str]:
+        """The reason for each missing earlier version that would become the latest, and for what refers to one."""
+        if all(subject.earlier_version is None for subject in self._subjects.values()):
+            return {}
+        registered = [subject for subject in self._subjects.values() if self._find(subject)]
+        newest = {subject.name: subject.earlier_version or math.inf for subject in registered}
+        reasons = {}
+        for key, subject in self._subjects.items():
+            if key in self._registered:
+                continue
+            if (subject.earlier_version or math.inf) < newest.get(subject.name, 0):
+                reasons[key] = "the registry has a later version already, and this one would become the latest"
+            elif missing := reasons.keys() & subject.references.values():
+                reasons[key] = f"it refers to {min(missing)}"
+        return reasons
 
     def first_versions(self) -> set[str]:
         """The subjects whose version 1 is the file's schema, and refers only to other such subjects."""

@@ -153,16 +153,18 @@ class AppliedSetup:
         return {key: each for key, each in settings.items() if (kind, name, "setting", key) in self._changed}
 
     def _schema_changes(self, topics: Mapping[str, Topic]) -> dict[str, Subject]:
-        """The changed subjects, those that encode the seed data of `topics`, and all that these refer to."""
-        needed = {key[1] for key in self._changed if key[0] == "schema"}
+        """All versions of the changed subjects, of those that encode the seed data of `topics`, and of all that these
+        refer to."""
+        schemas = self._setup.schemas
+        needed = {schemas[key[1]].name for key in self._changed if key[0] == "schema" and key[1] in schemas}
         needed |= {f"{name}-{side}" for name, topic in topics.items() if topic.records for side in ("key", "value")}
-        for subject in reversed(list(self._setup.schemas.values())):
+        for subject in reversed(list(schemas.values())):
             if subject.name in needed:
-                needed.update(subject.references.values())
+                needed.update(schemas[key].name for key in subject.references.values() if key in schemas)
         return {
             name: each if ("schema", name, "compatibility") in self._changed else replace(each, compatibility=None)
-            for name, each in self._setup.schemas.items()
-            if name in needed
+            for name, each in schemas.items()
+            if each.name in needed
         }
 
     def _read(self, former: MetadataImage) -> _Stored | None:

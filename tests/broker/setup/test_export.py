@@ -235,3 +235,15 @@ def test_version_that_is_added_to_an_existing_subject_must_be_compatible(tmp_pat
 
         assert "the registry refuses id" in refused.err
         assert apply(node, text % "long", "-r", node.registry).out == "alter schema id: new version\n"
+
+
+def test_earlier_version_is_not_added_behind_a_later_one(tmp_path, apply, export):
+    with full_node(tmp_path) as node:
+        apply(node, """schemas: {id: {type: avro, schema: '"long"'}}""", "-r", node.registry)
+        Path("old.avsc").write_text('["long"]')
+        text = """schemas: {id: {type: avro, schema: '"long"', earlier_versions: [old.avsc]}}"""
+
+        refused = apply(node, text, "-r", node.registry, code=3)
+
+        assert "id, version 1 is not registered: the registry has a later version" in refused.err
+        assert "earlier_versions" not in export(node).out
