@@ -28,7 +28,9 @@ def plan_mirrors(plan: SetupPlan, client: Client, mirrors: Mapping[str, Mirror],
         found = declaration.difference
         if found.conflict:
             plan.conflicts.append(f"{mirror.place}: mirror {name} stays as it is: {found.conflict}")
-            plan.held_back += [HeldMirrorSetting(name, key, text) for key, text in mirror.texts.items()]
+            plan.held_back += [
+                HeldMirrorSetting(name, key, text, found.former_name) for key, text in mirror.texts.items()
+            ]
         elif found.changed or found.former_name:
             renamed = [f"renamed from {found.former_name}"] if found.former_name else []
             detail = ", ".join([*renamed, *_described(mirror.texts, found.changed)])

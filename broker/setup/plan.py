@@ -59,11 +59,14 @@ class HeldBack:
 
 @dataclass(frozen=True, slots=True)
 class HeldMirrorSetting:
-    """A setting of a mirror that stays as it is, because one of its entries is fixed since its creation."""
+    """A setting of a mirror that stays as it is, because one of its entries is fixed since its creation.
+
+    With a `former_name`, the mirror could not be renamed."""
 
     mirror: str
     setting: str
     value: str = field(repr=False)
+    former_name: str = ""
 
     @property
     def key(self) -> tuple[str, ...]:

@@ -68,7 +68,9 @@ class HeldBackEntries:
 
 def _differs(entry: HeldMirrorSetting, image: MetadataImage) -> bool:
     mirror = image.mirrors.get(entry.mirror)
-    return mirror is not None and mirror.settings.get(entry.setting) != entry.value
+    if mirror is None:
+        return entry.former_name in image.mirrors
+    return mirror.settings.get(entry.setting) != entry.value
 
 
 def _noted_value(entry: HeldBack, image: MetadataImage) -> bytes | None:

@@ -7,6 +7,7 @@ have destroyed. Whenever the fleet has settled, these rules hold:
 - It has every record of a site's history, unless an event has excused that record, and the site has deleted it.
 - LOST counts the records of the history that the centre lacks. The exception is a disk that was cloned or restored,
   and has deleted such records: it cannot compare them with what the centre has at their offsets.
+- A new mirror needs a moment to store where it begins. So it need not count what is deleted before the fleet settles.
 """
 
 import random
@@ -115,6 +116,7 @@ class Disk:
         self.history = {partition: [] for partition in PARTITIONS}
         # Whether another copy of the disk has written other records at the same offsets.
         self.has_forked = False
+        self.is_new, self.deleted_while_new = True, set()
 
 
 class Site:
@@ -238,6 +240,8 @@ class Fleet(ExitStack):
         with connected(site.node.bootstrap) as client:
             delete_records(client, {partition: len(values)})
         self._excused.update(values)
+        if site.disk.is_new:
+            site.disk.deleted_while_new.update(values)
 
     # --- events of the centre ---
 
@@ -293,6 +297,8 @@ class Fleet(ExitStack):
             wait_until(is_settled)
         except AssertionError as error:
             raise AssertionError(f"{problems or error}: {self._story()}") from None
+        for site in self.sites:
+            site.disk.is_new = False
 
     def _problems(self):
         """What may still heal. A repeated record never does."""
@@ -313,7 +319,7 @@ class Fleet(ExitStack):
                 if lacking - self._excused:
                     yield f"{site.name} has dropped {sorted(lacking - self._excused)}"
                 is_comparable = not site.disk.has_forked or self._excused.isdisjoint(set(values) - kept)
-                if is_comparable and lost != len(lacking):
+                if is_comparable and not len(lacking - site.disk.deleted_while_new) <= lost <= len(lacking):
                     yield f"{site.name} counts {lost} lost records of {partition}, instead of {sorted(lacking)}"
 
     def _stored(self, read_committed=True):

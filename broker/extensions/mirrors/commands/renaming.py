@@ -21,7 +21,7 @@ UNKNOWN_END_OFFSET = 2**63 - 1
 
 
 def renamed_mirror(image: MetadataImage, new: Mirror, declared: Collection[str] | None) -> Mirror | None:
-    """The mirror that gets the name of `new`, if there is one. Raises KafkaError if it must not be renamed.
+    """The mirror that gets the name of `new`, if there is one.
 
     That is the one in `mirror.renamed.from`. For an entry of a set-up file, whose mirrors are `declared`, it is also
     the one that has left the file, and whose topics the entry merges into the same centre."""
@@ -29,16 +29,11 @@ def renamed_mirror(image: MetadataImage, new: Mirror, declared: Collection[str] 
         return None
     named = [image.mirrors[name] for name in former_names(new.settings) if name in image.mirrors and name != new.name]
     if named:
-        if left_out := _left_out(image, named[-1], new):
-            raise KafkaError(
-                ErrorCode.INVALID_REQUEST,
-                f"{named[-1].name} also sends {min(left_out)}, so it cannot be renamed. Give both the same topics",
-            )
         return named[-1]
     if declared is None:
         return None
     others = rivals(image, new)
-    if len(others) == 1 and others[0].name not in declared and not _left_out(image, others[0], new):
+    if len(others) == 1 and others[0].name not in declared:
         return others[0]
     return None
 
@@ -70,7 +65,11 @@ async def rename(mirrors: Mirrors, former: Mirror, name: str, settings: dict[str
     await mirrors.change(RenameMirror(former.name, name, settings, ends))
 
 
-def _left_out(image: MetadataImage, former: Mirror, new: Mirror) -> set[str]:
-    """The topics that nobody would send after the renaming."""
+def require_all_topics(image: MetadataImage, former: Mirror, new: Mirror) -> None:
+    """Raises KafkaError if nobody would send some topic after the renaming."""
     before, after = ({topic.name for topic in sent_topics(mirror.settings, image)} for mirror in (former, new))
-    return before - after
+    if left_out := before - after:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            f"{former.name} also sends {min(left_out)}, so it cannot be renamed. Give both the same topics",
+        )

@@ -3,6 +3,8 @@
 Their tables at the centre say it exactly. The site's own progress can be a second behind, and a clone does not know
 what its original has sent. But a clone often has a new user, who may not read those tables. It then goes on from its
 own progress if that had reached the end of the partition at the renaming, and otherwise waits.
+
+A missing table means what it means under the present name: the centre has none of those records, as after its restore.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ class FormerNames:
         self._unread = list(names)
         self._cluster_id, self._target, self._fence = cluster_id, target, fence
         self._tables: list[SiteTable] = []
-        # Whether the centre has all tables, and shows them.
+        # Whether the centre shows all tables that it has, with all their entries.
         self.is_complete = True
         # The topics of those that the site's user may not read.
         self.hidden: list[str] = []
@@ -51,7 +53,7 @@ class FormerNames:
                 self._fence(name)
             table.read_all(self._target)
         except UnknownTopic:
-            self.is_complete = False
+            pass
         except KafkaError as error:
             if error.code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
                 raise

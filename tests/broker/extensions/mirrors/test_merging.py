@@ -342,6 +342,22 @@ def test_renamed_site_continues_although_its_own_progress_is_behind(site, centre
     assert list(site.services.metadata.image.mirrors) == ["south"]
 
 
+def test_renamed_site_sends_its_records_again_to_a_centre_that_has_lost_its_former_table(site, centre):
+    site.create(TOPIC, "AB")
+    site.merge(centre)
+    stored = site.services.metadata
+    wait_until(lambda: any(each.progress.offset for each in stored.image.sent_offsets.get("north", {}).values()))
+    site.stop()
+    assert not run(["topics", "delete", TOPIC, "mirror-site.north.internal", "--yes", "-b", centre.bootstrap])
+    centre.stop()
+    site.start()
+
+    site.merge(centre, "south", mirror_renamed_from="north")
+    centre.start()
+
+    wait_until(lambda: centre.services.metadata.image.topic(TOPIC) and letters(centre) == "AB")
+
+
 def test_renamed_site_that_may_not_read_its_former_table_waits_only_where_it_had_a_backlog(start, site):
     settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
     centre = start("secured", settings | {"allow.everyone.if.no.acl.found": "true"})

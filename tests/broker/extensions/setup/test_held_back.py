@@ -92,6 +92,21 @@ def test_cluster_is_healthy_with_harmless_entries_manual_changes_and_more_partit
     assert health(node, capfd)[0] == 0
 
 
+@pytest.mark.parametrize("keys", ["topics: customers", "topics: customers, settings: {mirror.renamed.from: north}"])
+def test_site_starts_under_its_former_name_and_fails_health_while_a_renaming_drops_a_topic(
+    tmp_path, node, file, capfd, keys
+):
+    def start_with(name, keys):
+        restart(node, file, f"mirrors: {{{name}: {{to: '{centre.bootstrap}', merge: true, {keys}}}}}")
+        return [*node.services.metadata.image.mirrors], "Mirrors keep their old settings" in health(node, capfd)[1]
+
+    node.create("alarms")
+    with ThreadNode(tmp_path / "centre") as centre:
+        assert start_with("north", "topics: [customers, alarms]") == (["north"], False)
+        assert start_with("south", keys) == (["north"], True)
+        assert start_with("south", "topics: [customers, alarms]") == (["south"], False)
+
+
 def test_health_fails_only_while_the_file_changes_what_a_mirror_cannot_change(tmp_path, node, file, capfd):
     def is_held_back_with(keys):
         restart(node, file, f"mirrors: {{up: {{to: '{target.bootstrap}', {keys}}}}}")
