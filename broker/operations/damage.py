@@ -69,6 +69,7 @@ def plan_removal(replicas: Sequence[Replica], findings: Findings) -> DamageRemov
     left = [damage for damage in findings.damage if damage.problem]
     places = {(damage.topic, damage.partition, damage.node) for damage in left}
     advice = "They are lost for good. If you can start a missing node again or restore a backup, do that instead."
+    unknown = [f"The damage is not known for {place}." for place in findings.unchecked]
     return DamageRemoval(
         title="Give up the damaged records that cannot be repaired",
         losses=[
@@ -76,7 +77,7 @@ def plan_removal(replicas: Sequence[Replica], findings: Findings) -> DamageRemov
             f"{damage.topic}-{damage.partition} on node {damage.node}."
             for damage in left
         ],
-        notes=[advice] if left else [],
+        notes=[advice, *unknown] if left else unknown,
         replicas=[replica for replica in replicas if (replica.topic, replica.partition, replica.node) in places],
     )
 

@@ -9,7 +9,14 @@ import msgspec
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.mirrors import Declared, Outcome, describe_mirror, send_command
+from millstream.broker.client.mirrors import (
+    Declared,
+    Outcome,
+    TopicStatus,
+    describe_mirror,
+    require_outgoing,
+    send_command,
+)
 from millstream.broker.operations.plan import SILENT, Consent, Plan, Report, Result
 from millstream.broker.text.printing import count_text
 from millstream.broker.wire.mirror_commands import (
@@ -98,25 +105,33 @@ def change_of(command: ChangeTopics, preview: Outcome) -> MirrorChange:
 
 def plan_skip(client: Client, command: SkipRecords) -> MirrorChange:
     place = f"{command.topic}-{command.partition}"
-    next_offsets = [
-        partition.end_offset
-        for topic in describe_mirror(client, command.name).topics
+    statuses = [
+        partition
+        for topic in _outgoing_topics(client, command.name)
         for partition in topic.partitions
         if (topic.name, partition.partition) == (command.topic, command.partition)
     ]
-    if not next_offsets:
+    if not statuses:
         raise ClientError(f"{command.name} does not send {place}")
+    if command.offset >= max(statuses[0].end_offset, statuses[0].source_end_offset):
+        raise ClientError(f"{place} has no record at offset {command.offset}")
     loss = f"The target never gets the records of {place} up to offset {command.offset} that it refuses."
-    losses = [loss] if next_offsets[0] <= command.offset else []
+    losses = [loss] if statuses[0].end_offset <= command.offset else []
     return MirrorChange(title=f"Let {command.name} skip records of {place}", losses=losses, command=command)
 
 
 def plan_acceptance(client: Client, name: str) -> MirrorChange:
     """The records are lost already. Only the health warning ends."""
-    topics = describe_mirror(client, name).topics
+    topics = _outgoing_topics(client, name)
     count = sum(partition.unaccepted_records for topic in topics for partition in topic.partitions)
     title = f"End the warning about {count_text(count, 'lost record')} of {name}"
     return MirrorChange(title=title, command=AcceptLoss(name))
+
+
+def _outgoing_topics(client: Client, name: str) -> Sequence[TopicStatus]:
+    status = describe_mirror(client, name)
+    require_outgoing(status)
+    return status.topics
 
 
 def plan_deletion(client: Client, name: str) -> MirrorChange:

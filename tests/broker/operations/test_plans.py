@@ -11,7 +11,7 @@ import sys
 from contextlib import closing, nullcontext
 
 import pytest
-from support.plan_cases import ACCEPTANCE, CASES, NONE, registry, with_group
+from support.plan_cases import ACCEPTANCE, CASES, NONE, mirrored, registry, with_copy, with_group, with_mirror
 from support.processes.console_client import CHANGED, ConsoleClient
 from support.processes.ports import free_ports
 from support.thread_node import ThreadNode
@@ -151,6 +151,37 @@ def test_cluster_removes_a_member_without_a_question(node, topic):
         cluster.expire_session(topic)
 
     assert describe_group(node.client, topic).members == []
+
+
+@pytest.mark.parametrize(
+    ("words", "refusal"),
+    [
+        ("skip NAME NAME:0 7", "has no record at offset 7"),
+        ("skip NAME NAME:1 0", "does not send"),
+        ("remove-site NAME", "there is no site"),
+    ],
+)
+@pytest.mark.parametrize("option", ["", "--dry-run"])
+def test_change_of_an_outgoing_mirror_and_its_dry_run_are_refused_alike(node, topic, command, words, refusal, option):
+    node.create(topic, "a")
+    with_mirror(node, topic, "out")
+    wait_until(lambda: [each.lag for each in mirrored(node, topic)] == [0])
+
+    assert refusal in command(f"mirrors {words} {option}", code=1)
+
+
+def test_dry_run_does_not_count_the_losses_of_an_incoming_mirror(node, topic, command):
+    with_copy(node, topic)
+
+    assert "is for mirrors with --to" in command("mirrors accept-loss NAME --dry-run", code=1)
+
+
+@pytest.mark.parametrize("case", [CASES["Unregistration"]])
+def test_dry_run_does_not_show_unknown_damage_as_none(node, topic, command, case):
+    case.prepare(node, topic)
+
+    assert "The damage is not known for node 2" in command("partitions check NAME --give-up --dry-run", code=1)
+    assert "needs --give-up" in command("partitions check NAME --dry-run", code=2)
 
 
 def test_dry_run_prints_the_plan_as_json(node, topic, command):

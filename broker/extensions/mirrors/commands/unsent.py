@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from millstream.broker.client.mirrors import MirrorStatus, Outcome
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.mirrors import MirrorStatus, Outcome, require_outgoing
 from millstream.broker.controller.mirrors import SentChange, SetSentOffsets, settings_checksum
 from millstream.broker.extensions.mirrors.commands.completeness import known_losses
 from millstream.broker.extensions.mirrors.commands.status import describe_one
@@ -46,13 +47,12 @@ async def accept_loss(mirrors: Mirrors, command: AcceptLoss) -> Outcome:
 
 
 async def _status(mirrors: Mirrors, name: str) -> MirrorStatus:
-    if not mirrors.known(name).is_outgoing:
-        raise KafkaError(
-            ErrorCode.INVALID_REQUEST, f"{name} copies to this cluster. This command is for mirrors with --to"
-        )
+    mirrors.known(name)
     status = await describe_one(mirrors, name)
-    if status.node_id < 0:
-        raise KafkaError(ErrorCode.INVALID_REQUEST, f"nothing has changed: {status.problem}")
+    try:
+        require_outgoing(status)
+    except ClientError as error:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, str(error)) from None
     return status
 
 

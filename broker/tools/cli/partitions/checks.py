@@ -56,8 +56,10 @@ def check(
     if give_up:
         plan = plan_removal(replicas, report)
         if dry_run:
+            if repaired_count := sum(not found.problem for found in report.damage):
+                say(f"The check itself has repaired {counted(repaired_count, 'place')}.")
             show_dry_run(plan, as_json=as_json)
-            return
+            raise typer.Exit(1 if report.unchecked else 0)
         obtain_consent(plan, yes=yes)
         again = plan.apply(client, REPORT).done
         report.damage = [found for found in report.damage if not found.problem] + again.damage
