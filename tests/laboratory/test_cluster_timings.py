@@ -1,4 +1,4 @@
-"""Checks that the benchmark `scripts/bench reset` runs and prints its result."""
+"""Checks that the benchmarks `scripts/bench reset` and `start` run and print their results."""
 
 import re
 import subprocess
@@ -15,3 +15,10 @@ def test_resets_a_used_cluster_and_prints_the_median():
     printed = subprocess.check_output([sys.executable, ROOT / "scripts/bench_reset.py", *options], text=True)
 
     assert re.match(r"reset: median \d+\.\d+ s", printed)
+
+
+@pytest.mark.exhaustive
+def test_starts_two_clusters_and_prints_their_medians():
+    printed = subprocess.check_output([sys.executable, ROOT / "scripts/bench_start.py", "--rounds", "1"], text=True)
+
+    assert re.findall(r"(\w+) cluster: median \d+\.\d+ s", printed) == ["first", "second"]
