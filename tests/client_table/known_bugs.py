@@ -18,6 +18,8 @@ from dataclasses import dataclass
 
 # Where the client has shown the same symptom with Apache Kafka 4.4. Many symptoms are races, which one run can miss.
 SAME_CELL, OTHER_EVENT, NOT_SEEN = "also on Kafka", "on Kafka in another event", "not seen on Kafka"
+# For a bug that the client's source shows, whatever the broker. The comment of its entry names the place.
+IN_SOURCE = "in the client's source"
 # For a bug that also shows while nothing happens to the cluster.
 ANY_EVENT = "any event"
 
@@ -66,7 +68,9 @@ KNOWN_BUGS = (
     KnownBug("rskafka", "cut-off-node", "late-.* stalled", OTHER_EVENT),
     KnownBug("rskafka", "restart-of-all", "late-.* stalled", OTHER_EVENT),
     KnownBug("rskafka", "reassignment", "late-.* stalled", SAME_CELL),
-    KnownBug("rskafka", "failed-replica", "late-.* stalled: during", OTHER_EVENT),
+    # If that leader names another one, `get` in client/partition.rs (0.6.0) invalidates the cache with the generation
+    # of its uncached request, which has none.
+    KnownBug("rskafka", "failed-replica", "late-.* stalled: during", IN_SOURCE),
     # A running consumer can stay with a leader that is cut off, until that leader returns.
     KnownBug("rskafka", "cut-off-node", "early-.*consumer stalled: during", SAME_CELL),
     # The consumer repeats FindCoordinator without a pause while its coordinator refuses connections.
@@ -101,8 +105,9 @@ KNOWN_BUGS = (
     KnownBug("platformatic", "killed-coordinator", "ended: .*failed 4 times", SAME_CELL),
     KnownBug("platformatic", "cut-off-node", "ended: .*failed 4 times", SAME_CELL),
     KnownBug("platformatic", "restart-of-all", "ended: .*failed 4 times", SAME_CELL),
-    # The consumer retries a fetch at the new leader, and reuses the session epoch of another fetch that waits there.
-    KnownBug("platformatic", "reassignment", "consumer ended: .*fetch session epoch is invalid", NOT_SEEN),
+    # The consumer retries a fetch at the new leader, and reuses the session epoch of another fetch that waits there:
+    # `#fetch` in clients/consumer/consumer.js (2.12.1) chooses the node again, and only a response advances the epoch.
+    KnownBug("platformatic", "reassignment", "consumer ended: .*fetch session epoch is invalid", IN_SOURCE),
     # These clients pass a temporary error on to the application.
     KnownBug("sarama", "removed-node", "early-.*consumer ended: dial tcp .*connection refused", SAME_CELL),
     KnownBug("kafka-python", "killed-leader", "consumer ended: KafkaConnectionError", SAME_CELL),

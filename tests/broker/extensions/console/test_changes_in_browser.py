@@ -211,7 +211,7 @@ def test_user_with_permissions_for_one_topic_erases_a_key_there(tmp_path):
         admin.change("/topics", name="people", partitions=1, settings="cleanup.policy=compact")
         for key in ("ann", "bob"):
             admin.change("/topics/people/messages", key=key, value=f"address of {key}")
-        for operation in ("read", "write", "describe_configs", "delete"):
+        for operation in ("read", "write", "describe-configs", "delete"):
             acl = {"principal": "User:support", "resource": "topic", "name": "people", "operation": operation}
             admin.change("/access/acls", **acl, host="*", permission="allow", pattern="literal")
 
