@@ -9,10 +9,12 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import msgspec
 import pytest
 from support.faults.cluster_scenario import ClusterLoad, loaded
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import wait_until_all_in_sync
+from support.processes.confluent import read_partition
 from support.processes.console_client import ConsoleClient, console_url
 from support.processes.former_version import (
     former_ref,
@@ -22,6 +24,7 @@ from support.processes.former_version import (
 )
 from support.processes.health import warning_kinds
 from support.processes.raw_client import RawClient
+from support.thread_node import ThreadNode
 from support.waiting import wait_until
 
 from millstream import __version__
@@ -29,8 +32,11 @@ from millstream.broker.config import MIN_ISR
 from millstream.broker.metadata import METADATA_VERSION, RESOURCE_TOPIC
 from millstream.broker.network.releases import BASE_LEVEL
 from millstream.broker.tools.cli.app import run
+from millstream.broker.wire.mirror_commands import CreateMirror
+from millstream.protocol import ErrorCode
 from millstream.protocol.messages.api_versions import ApiVersionsRequest
 from millstream.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
+from millstream.protocol.messages.internal import MirrorsRequest, WriteRoundRequest
 from millstream.protocol.messages.quorum import (
     DescribeQuorumRequest,
     DescribeQuorumRequestPartitionData,
@@ -222,3 +228,28 @@ def test_brokers_without_the_controller_role_are_upgraded_in_any_order(tmp_path,
             come_back(cluster, load, node_id, source)
         # Every stop was a controlled shutdown, so no node has taken a running one for ended.
         assert not re.findall(r".*(?:WARN.*fencing broker|does not support|Traceback).*", cluster.log_text())
+
+
+def test_site_sends_each_record_once_to_a_centre_that_is_upgraded_in_part(cluster, tmp_path):
+    def arrived():
+        return [record.value() for record in read_partition(cluster.bootstrap, "readings")]
+
+    upgraded = cluster.nodes[1]
+    assert upgraded.stop() == 0
+    upgraded.source = None
+    upgraded.start()
+    with RawClient(upgraded.bootstrap) as client:
+        refusal = client.call(WriteRoundRequest(transactional_id="north", timeout_ms=20_000), version=0)
+    assert refusal.error_code == ErrorCode.UNSUPPORTED_VERSION
+
+    with ThreadNode(tmp_path / "site") as site:
+        site.create("readings", "ab")
+        merge = ["mirrors", "create", "north", "--merge", "--topics", "readings"]
+        assert not run([*merge, "--to", upgraded.bootstrap, "-b", site.bootstrap])
+        wait_until(lambda: not run(["mirrors", "sync", "north", "-b", site.bootstrap]))
+        assert arrived() == [b"a", b"b"]
+
+        with RawClient(upgraded.bootstrap) as client:
+            settings = {"bootstrap.servers": site.bootstrap, "mirror.direction": "out", "mirror.target.cluster.id": "x"}
+            command = msgspec.json.encode(CreateMirror("back", settings))
+            assert "Finish the upgrade" in client.call(MirrorsRequest(command=command), version=0).error_message

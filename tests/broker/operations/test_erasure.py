@@ -213,6 +213,35 @@ def test_console_erases_only_with_the_name_of_the_topic(node, topic):
     assert node.console.result(path, key="ada", confirm=topic) == "The values are erased."
 
 
+@pytest.mark.parametrize(
+    ("query", "refusal"),
+    [
+        ("key=", "type the key"),
+        ("key=ada&partition=0&offset=0", "name either"),
+        ("partition=0&offset=5", "does not exist any more"),
+    ],
+)
+def test_console_plans_no_erasure_without_one_clear_key(node, topic, query, refusal):
+    create(node, topic)
+    write(node, topic, (0, b"ada", b"1"))
+
+    status, reason = node.console.refusal(f"/topics/{topic}/erasure?{query}")
+
+    assert status == 400 and refusal in reason
+
+
+def test_console_without_a_registry_erases_nothing_if_a_key_names_a_schema(tmp_path):
+    with ThreadNode(tmp_path, {"admin.port": str(port := free_ports(1)[0])}) as node:
+        node.create("people", configs=COMPACTED)
+        write(node, "people", (0, b"ada", b"1"), (0, b"\0\0\0\0\1\6ada", b"2"))
+
+        _, reason = ConsoleClient(f"http://127.0.0.1:{port}").refusal(
+            "/topics/people/erasure", {"key": "ada", "confirm": "people"}
+        )
+
+        assert "this cluster has no registry" in reason and node.end_offset("people") == 2
+
+
 # Each form is the name of a schema, or None, and a function that writes the key of a customer's number.
 FORMS = {
     "text": (None, lambda number: b"%d" % number),

@@ -21,6 +21,7 @@ from millstream.broker import operations
 from millstream.broker.client.group_consumer import Membership
 from millstream.broker.client.groups import describe_group
 from millstream.broker.operations.plan import Plan
+from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.testing.cluster_client import ClusterClient
 
 # Only `Cluster` offers this plan, and it has its own test here.
@@ -182,6 +183,20 @@ def test_dry_run_does_not_show_unknown_damage_as_none(node, topic, command, case
 
     assert "The damage is not known for node 2" in command("partitions check NAME --give-up --dry-run", code=1)
     assert "needs --give-up" in command("partitions check NAME --dry-run", code=2)
+
+
+@pytest.mark.parametrize(
+    ("words", "refusal"),
+    [
+        ("users set NAME --dry-run --data DIRECTORY", "leave out --data"),
+        ("mirrors create NAME --to OTHER --set mirror.renamed.from=old", "only for merging mirrors"),
+    ],
+)
+def test_options_that_do_not_fit_together_are_refused(filled, shared_node, capfd, words, refusal):
+    address = [] if "--data" in words else ["-b", shared_node.bootstrap]
+
+    assert run([*shlex.split(filled(words)), *address])
+    assert refusal in " ".join(capfd.readouterr().err.split())
 
 
 def test_dry_run_prints_the_plan_as_json(node, topic, command):

@@ -10,13 +10,16 @@ import pytest
 import yaml
 from support.exhaustive import mostly_exhaustive
 from support.mirrors import connected
+from support.plan_cases import two_nodes
 from support.processes.ports import free_ports
 from support.thread_node import ThreadNode
+from support.waiting import wait_until
 
 from millstream.broker.client.acls import EVERYTHING, create_acls, describe_entries
 from millstream.broker.client.configs import Alterations, alter_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.quotas import alter_quotas, describe_quotas
+from millstream.broker.client.reassignments import reassign
 from millstream.broker.client.registry import RegistryClient, quoted
 from millstream.broker.client.users import Credential, alter_user, describe_users
 from millstream.broker.security import CLUSTER_NAME, SCRAM_MECHANISMS, Acl, AclEffect, Operation, PatternType, Resource
@@ -246,4 +249,23 @@ def test_earlier_version_is_not_added_behind_a_later_one(tmp_path, apply, export
         refused = apply(node, text, "-r", node.registry, code=3)
 
         assert "id, version 1 is not registered: the registry has a later version" in refused.err
-        assert "earlier_versions" not in export(node).out
+        assert "earlier_versions" not in export(node, "-r", node.registry).out
+
+
+def test_quota_of_a_client_with_the_name_of_the_default_is_not_exported_as_the_default(tmp_path, export):
+    with ThreadNode(tmp_path) as node:
+        alter_quotas(node.client, frozenset({("client-id", "<default>")}), {"producer_byte_rate": 1000})
+
+        assert "means the default in a set-up file" in export(node, code=1).err
+
+
+def test_topic_with_different_numbers_of_replicas_gets_a_note_instead_of_a_number(tmp_path, export):
+    with two_nodes(tmp_path) as node, node.second:
+        wait_until(lambda: node.client.brokers() == [1, 2])
+        node.create("uneven", assignment=[[1, 2], [1, 2]])
+        reassign(node.client, {("uneven", 1): [1]})
+        wait_until(lambda: len(node.services.metadata.image.partition("uneven", 1).replicas) == 1)
+
+        exported = export(node)
+
+        assert "replicas:" not in exported.out and "different numbers" in exported.out + exported.err

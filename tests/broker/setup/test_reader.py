@@ -185,6 +185,17 @@ MISTAKES = [
     ('groups:\n  "\\ud800":\n', 2, ""),
     ('groups:\n  a: {settings: {b: "\\U99999999"}}\n', 2, ""),
     ("schemas:\n  a: s.yaml\n", 2, "needs a `type`"),
+    ("schemas:\n  a: {file: s.yaml, schema: x, type: avro}\n", 2, "or its text as `schema`"),
+    (
+        "schemas:\n  a: &a {schema: x, type: avro}\n  b: {<<: *a, references: {a: {subject: a, version: 2}}}",
+        3,
+        "earlier_versions",
+    ),
+    (
+        "mirrors:\n  a: &a {to: 'h:1', merge: true, topics: x, receive: p}\n  b: *a",
+        3,
+        "from-centre",
+    ),
     ("schemas:\n  a: {file: s.yaml, type: avro, references: {b: a}}\n", 2, "circle"),
     (ACL + "allow: alice\n    operations: read\n", 3, "did you mean User:alice?"),
     (ACL + "allow: user:alice\n    operations: read\n", 3, "did you mean User:alice?"),

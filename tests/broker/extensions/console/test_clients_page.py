@@ -11,8 +11,9 @@ from support.thread_node import ThreadNode
 from support.waiting import DEADLINE_S, wait_until
 
 import millstream
-from millstream.broker.client.connected_clients import _sum
+from millstream.broker.client.connected_clients import _sum, throttled_clients
 from millstream.broker.client.quotas import alter_quotas
+from millstream.broker.client.users import Credential, alter_user
 from millstream.broker.network.activity import Failure
 from millstream.broker.network.client_table import WINDOW_MS, Row, RowKey
 from millstream.broker.tools.cli.app import run
@@ -83,6 +84,39 @@ def test_page_refreshes_filters_by_parts_of_names_and_sorts(node):
     assert listed("client-id=shop&sort=client-id") == ["shop-a", "shop-b"]
     assert "shop-a" in node.console.page("/clients").partition('id="live"')[2]
     assert "In is what a client has sent" in text_of(node.console.page("/clients"))
+
+
+def test_unknown_order_is_refused(node):
+    assert node.console.refusal("/clients?sort=colour")[0] == 400
+
+
+def test_user_who_may_not_list_clients_learns_only_of_its_own_throttled_ones(tmp_path):
+    def throttled_users():
+        return {row.user for row in throttled_clients(node.client, [1])}
+
+    node, with_login = ThreadNode(tmp_path), f"127.0.0.1:{free_ports(1)[0]}"
+    node.settings |= {
+        "listeners": f"PLAINTEXT://{node.bootstrap},SASL_PLAINTEXT://{with_login}",
+        "sasl.enabled.mechanisms": "SCRAM-SHA-256",
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "allow.everyone.if.no.acl.found": "true",
+    }
+    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-256"}
+    login |= {"sasl.username": "ann", "sasl.password": "secret", "bootstrap.servers": with_login}
+    with node:
+        node.create("clicks")
+        alter_user(node.client, "ann", set=[Credential("SCRAM-SHA-256", 4096, "secret")])
+        limit(node, "noisy", "producer_byte_rate", 1000)
+        for settings in (login, {"bootstrap.servers": node.bootstrap}):
+            producer = Producer({**settings, "client.id": "noisy"})
+            producer.produce("clicks", bytes(20_000))
+            assert producer.flush(DEADLINE_S) == 0
+        wait_until(lambda: throttled_users() == {"ann", "ANONYMOUS"})
+
+        acl = ["--allow", "User:ann", "--operation", "all", "--cluster", "--yes", "-b", node.bootstrap]
+        assert not run(["acls", "create", *acl])
+
+        wait_until(lambda: throttled_users() == {"ANONYMOUS"})
 
 
 def test_successful_commands_leave_no_error_and_have_the_version_of_their_release(node, output, tmp_path):

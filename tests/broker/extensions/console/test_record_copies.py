@@ -218,6 +218,15 @@ def test_search_counts_messages_without_the_markers_of_transactions(node, consol
     assert "Searched 3 messages" in console.page(f"/topics/{topic}?find=nothing")
 
 
+def test_download_leaves_out_the_named_offsets_and_refuses_other_forms(node, console, topic):
+    node.create(topic, "ABC")
+
+    lines = console.page(f"/topics/{topic}/download?without=0:1-1").splitlines()
+
+    assert [json.loads(line)["value"] for line in lines] == ["A", "C"]
+    assert "must look like" in console.refusal(f"/topics/{topic}/download?without=1")[1]
+
+
 @pytest.mark.exhaustive
 def test_download_has_the_committed_messages_behind_an_open_transaction(node, console, topic):
     node.create(topic, "A")

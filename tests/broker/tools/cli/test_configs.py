@@ -24,6 +24,11 @@ def printed(capsys: pytest.CaptureFixture[str], *arguments: str) -> list[str]:
     return capsys.readouterr().out.split("\n\n")
 
 
+def test_secure_example_needs_the_hosts(capsys):
+    assert run(["config", "example", "--secure"]) == 2
+    assert "add --hosts" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("arguments", [["--nodes", "3"], ["--hosts", "a.example, b.example, c.example"]])
 def test_example_is_a_valid_configuration_for_each_node(
     capsys: pytest.CaptureFixture[str], arguments: list[str]

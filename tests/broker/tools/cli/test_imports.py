@@ -78,6 +78,14 @@ def test_file_with_carriage_returns_and_a_line_without_a_key_writes_nothing(comm
     assert error.endswith(" Nothing was written.\n")
 
 
+def test_layout_beside_a_whole_file_is_reported_as_without_effect(broker, values, message, tmp_path):
+    (file := tmp_path / "value").write_text("a\nb")
+
+    said = message("produce", "whole-layout", "--value-file", file, "--layout", "csv", "-b", broker.bootstrap)
+
+    assert "--layout" in said and values("whole-layout") == ["a\nb"]
+
+
 def test_other_records_are_written_when_the_broker_refuses_some(command, values, tmp_path):
     file = tmp_path / "values"
     file.write_text("\n".join("x" * 3000 if number in (7, 30) else str(number) for number in range(50)) + "\n")

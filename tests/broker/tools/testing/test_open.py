@@ -223,6 +223,16 @@ def test_it_finds_the_listener_without_authentication_of_a_node_with_several_pro
         assert broker.topics() == []
 
 
+def test_methods_name_the_missing_login_of_a_node_without_an_open_listener(tmp_path):
+    settings = {"listeners": "SASL_PLAINTEXT://127.0.0.1:0", "sasl.enabled.mechanisms": "SCRAM-SHA-256"}
+
+    with (
+        millstream.open(tmp_path, settings=settings) as broker,
+        pytest.raises(millstream.ClusterError, match="no login"),
+    ):
+        broker.topics()
+
+
 def test_temporary_broker_is_one_for_the_process_and_is_deleted_at_the_end():
     async def scenario():
         async with millstream.open_async() as broker:
