@@ -6,7 +6,8 @@ have destroyed. Whenever the fleet has settled, these rules hold:
 - The centre has no record twice.
 - It has every record of a site's history, unless an event has excused that record, and the site has deleted it.
 - LOST counts the records of the history that the centre lacks. The exception is a disk that was cloned or restored,
-  and has deleted such records: it cannot compare them with what the centre has at their offsets.
+  and has deleted such records, or those of a former centre: it cannot compare them with what the centre
+  has at their offsets.
 - A new mirror needs a moment to store where it begins. So it need not count what is deleted before the fleet settles.
 """
 
@@ -22,7 +23,7 @@ from itertools import count
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.configs import Alterations, alter_configs
 from millstream.broker.client.consumer import Progress, consume
-from millstream.broker.client.mirrors import describe_mirror
+from millstream.broker.client.mirrors import describe_mirror, sync_mirror
 from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.client.records import delete_records
 from millstream.broker.client.topics import create_topic
@@ -138,6 +139,10 @@ class Site:
     def status(self):
         with connected(self.node.bootstrap) as client:
             return describe_mirror(client, self.name)
+
+    def store_progress(self):
+        with connected(self.node.bootstrap) as client:
+            wait_until(lambda: not sync_mirror(client, self.name).refusals)
 
     def kept(self):
         with connected(self.node.bootstrap) as client:
@@ -267,6 +272,8 @@ class Fleet(ExitStack):
     def replace_centre(self, _):
         """The sites send nothing to the new cluster until their file names it."""
         self.settle()
+        for site in self.sites:
+            site.store_progress()  # as it would in the time that an operator needs
         self._at_former_centre.update(self._stored())
         self._stop_centre()
         shutil.rmtree(self._centre.data_directory)
@@ -318,7 +325,8 @@ class Fleet(ExitStack):
                 lost = partitions[partition].lost_records
                 if lacking - self._excused:
                     yield f"{site.name} has dropped {sorted(lacking - self._excused)}"
-                is_comparable = not site.disk.has_forked or self._excused.isdisjoint(set(values) - kept)
+                deleted = set(values) - kept
+                is_comparable = not site.disk.has_forked or deleted.isdisjoint(self._excused | self._at_former_centre)
                 if is_comparable and not len(lacking - site.disk.deleted_while_new) <= lost <= len(lacking):
                     yield f"{site.name} counts {lost} lost records of {partition}, instead of {sorted(lacking)}"
 

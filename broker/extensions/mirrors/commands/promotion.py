@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 
-from millstream.broker.client.mirrors import NOT_CHECKED, Outcome, Skipped, TopicStatus
+from millstream.broker.client.mirrors import NOT_CHECKED, MirrorStatus, Outcome, Skipped, TopicStatus
 from millstream.broker.controller.mirrors import (
     SetTopicState,
 )
@@ -22,6 +22,7 @@ from millstream.broker.extensions.mirrors.commands.completeness import (
 )
 from millstream.broker.extensions.mirrors.commands.producer_pauses import read_rhythms
 from millstream.broker.extensions.mirrors.commands.status import describe_one
+from millstream.broker.extensions.mirrors.commands.unsent import wait_for_stored_progress
 from millstream.broker.extensions.mirrors.incoming.link import require_same_cluster
 from millstream.broker.extensions.mirrors.incoming.origins import find_own
 from millstream.broker.extensions.mirrors.incoming.refresh import (
@@ -67,6 +68,8 @@ ENDS_WAIT_S_MAX = 5.0
 QUIET_S = 1.0
 # The timeout of the quick check for records that the source got after a promotion (COMPARE_BRIEFLY).
 BRIEFLY_S = 3.0
+# How long `sync` waits for an outgoing mirror that is connecting, and how often it asks.
+CONNECTING_S_MAX, CONNECTING_POLL_S = 5.0, 0.05
 # The actions for promoted topics. They find or append late records, which the source got after the promotion.
 COMPARE, COMPARE_BRIEFLY, COPY_LATE = "compare", "compare-briefly", "copy-late"
 SENT_BACK = "A mirror sends the records of this cluster to the source, which will then have the late ones twice."
@@ -367,21 +370,36 @@ async def _sync_outgoing(mirrors: Mirrors, name: str, settings: MirrorSettings) 
 
     # Read the status first, so that the records which it counts as sent were sent before the group offsets are copied.
     # Offsets can only be translated for records that the target already has.
-    status = await describe_one(mirrors, name)
+    status = await _connected_status(mirrors, name)
     skipped, ends = await sync_now(status, settings, mirrors.services)
     skipped += [each for each in status.skipped if each.kind in ("topic", "partition")]
     outcome = Outcome(
         messages=[*map(Skipped.sentence, skipped), *known_losses(status.topics, may_skip=True)],
-        refusals=not_sent(status.topics, ends) if status.topics else ["nothing is copied yet"],
         is_partial=any(map(_way_around, skipped)),
     )
+    if ends is None:
+        outcome.refusals = ["the target may have lost records, and the mirror has not compared them yet"]
+    else:
+        outcome.refusals = not_sent(status.topics, ends) if status.topics else ["nothing is copied yet"]
     if status.problem:
         outcome.messages.append(f"Problem: {status.problem}")
     if status.warning:
         outcome.messages.append(f"Warning: {status.warning}.")
+    if not outcome.refusals and not await wait_for_stored_progress(mirrors, status):
+        outcome.messages.append(f"Warning: {name} has not stored its progress yet, so make no image of its disk.")
     if not outcome.refusals and not settings.mirror_merge:
         outcome.differences = await _spot_check(mirrors, name, status.topics, outcome)
     return outcome
+
+
+async def _connected_status(mirrors: Mirrors, name: str) -> MirrorStatus:
+    """Gives an outgoing mirror that is just connecting the time to compare its progress with the target."""
+    until_s = time.monotonic() + CONNECTING_S_MAX
+    while True:
+        status = await describe_one(mirrors, name)
+        if status.table_end_offset != -1 or status.problem or time.monotonic() > until_s:
+            return status
+        await asyncio.sleep(CONNECTING_POLL_S)
 
 
 def _doubt(skipped: Skipped) -> str:

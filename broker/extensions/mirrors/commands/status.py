@@ -223,6 +223,7 @@ def _merged(
         known.fault = known.fault or status.fault
         if status.node_id >= 0:
             known.node_id, known.refreshed_ms, known.skipped = status.node_id, status.refreshed_ms, status.skipped
+            known.table_end_offset = status.table_end_offset
         if known.is_outgoing:
             known.topics += status.topics  # the metadata do not list the topics of an outgoing mirror
             ends.update(((topic, index), end) for topic, found in status.ends.items() for index, end in found.items())

@@ -1,4 +1,4 @@
-"""The commands with which an operator gives up records of an outgoing mirror: `skip` and `accept-loss`."""
+"""What commands change or await in the stored progress of an outgoing mirror: `skip`, `accept-loss` and `sync`."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 
 # How long a command waits until the mirror has stored the first progress of a partition.
 STORED_WAIT_S_MAX = 30.0
+# How long `sync` waits until the mirror has stored what it has sent. It does that every second.
+PROGRESS_WAIT_S_MAX = 10.0
 
 
 async def skip_records(mirrors: Mirrors, command: SkipRecords) -> Outcome:
@@ -44,6 +46,27 @@ async def accept_loss(mirrors: Mirrors, command: AcceptLoss) -> Outcome:
     ]
     await _store(mirrors, command.name, changes)
     return Outcome(topics=[topic.name for topic in topics], messages=known_losses(topics, may_skip=True))
+
+
+async def wait_for_stored_progress(mirrors: Mirrors, status: MirrorStatus) -> bool:
+    """Whether the metadata have come to the progress and the losses of `status`, so that a restart keeps them."""
+
+    def is_stored() -> bool:
+        image = mirrors.services.metadata.image
+        for topic in status.topics:
+            if (known := image.topics_by_name.get(topic.name)) is None:
+                continue
+            for partition in topic.partitions:
+                stored = image.sent_offsets.get(status.name, {}).get((known.topic_id, partition.partition))
+                reached = (-1, 0) if stored is None else (stored.progress.offset, stored.progress.lost_records)
+                if reached < (partition.end_offset, partition.lost_records):
+                    return False
+        return True
+
+    if (sender := mirrors.senders.get(status.name)) is not None:  # otherwise another node runs the mirror
+        await sender.store_progress()
+    await mirrors.wait_until(is_stored, PROGRESS_WAIT_S_MAX)
+    return is_stored()
 
 
 async def _status(mirrors: Mirrors, name: str) -> MirrorStatus:

@@ -87,7 +87,7 @@ class Backlog:
         self._watch_count = 0
         self._background = BackgroundTasks()
         self._background.every(self._pause_s, f"backlog of mirror {mirror.name}", self._watch)
-        self._background.every(self._pause_s, f"progress of mirror {mirror.name}", self._store)
+        self._background.every(self._pause_s, f"progress of mirror {mirror.name}", self.store)
 
     async def stop(self) -> None:
         await self._background.stop()
@@ -166,7 +166,8 @@ class Backlog:
             return since_ms
         return max(since_ms, now_ms - round((time.monotonic() - complete_s) * 1000))
 
-    async def _store(self) -> None:
+    async def store(self) -> None:
+        """Write the progress of the last measurement to the metadata."""
         image, name = self._services.metadata.image, self._mirror.name
         if not self._has_measured:
             return

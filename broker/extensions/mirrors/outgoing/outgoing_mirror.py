@@ -57,7 +57,7 @@ from millstream.broker.extensions.mirrors.outgoing.sent_topics import sent_topic
 from millstream.broker.extensions.mirrors.outgoing.session import LEFT_ALONE, OutgoingSession
 from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable
 from millstream.broker.extensions.mirrors.outgoing.target import Target
-from millstream.broker.extensions.mirrors.outgoing.topics import copy_topic_settings
+from millstream.broker.extensions.mirrors.outgoing.topics import copy_topic_settings, partition_counts
 from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.sync.registries import require_no_own_schemas, send_schemas
 from millstream.broker.extensions.mirrors.sync.remarks import adding_to, name_first
@@ -178,6 +178,8 @@ class Outgoing:
 
     def status(self) -> Steps[MirrorStatus]:
         """The mirror's progress and problems. It lists every partition that should be sent."""
+        session = self._session  # the thread can replace it at any time
+        table_end_offset = -1 if session is None else session.table_end_offset
         yield from self._backlog.measure()
         problem = self.problem
         topics: dict[str, TopicStatus] = {}
@@ -195,7 +197,11 @@ class Outgoing:
             skipped=[*self._misspelled, *self._skipped, *self._groups.skipped],
             topics=list(topics.values()),
             sent=self.sent_ends(),
+            table_end_offset=table_end_offset,
         )
+
+    async def store_progress(self) -> None:
+        await self._backlog.store()
 
     def sent_ends(self) -> SentEnds:
         found = SentEnds(settings_checksum(self._mirror))
@@ -419,10 +425,10 @@ def _misspelled(settings: MirrorSettings, image: MetadataImage) -> list[Skipped]
 
 async def sync_now(
     status: MirrorStatus, settings: MirrorSettings, services: Services
-) -> tuple[list[Skipped], dict[TopicPartition, int]]:
+) -> tuple[list[Skipped], dict[TopicPartition, int] | None]:
     """Copy everything but records once more, from any node. Returns what was skipped, and the ends of the topics.
 
-    Raises ClientError or KafkaError."""
+    The ends are None if the target may lack what `status` counts as sent. Raises ClientError or KafkaError."""
     skipped: list[Skipped] = []
     name, image = status.name, services.metadata.image
     partitions = [
@@ -431,7 +437,7 @@ async def sync_now(
     left_alone = {each.name for each in status.skipped if each.why == LEFT_ALONE}
     skip = adding_to(skipped)
 
-    def sync() -> dict[TopicPartition, int]:
+    def sync() -> dict[TopicPartition, int] | None:
         with closing(own_client(services, CLIENT_ID)) as own, closing(Target(name, settings, image)) as target:
             table = {} if settings.mirror_merge else read_current_table(target, name, image)
             # Use the high watermarks, because acknowledged records behind an open transaction must be copied, too.
@@ -441,7 +447,18 @@ async def sync_now(
                 topics = sorted({one[0] for one in partitions} - left_alone)
                 copy_topic_settings(settings, describe_topics_configs(own, topics), skip, target)
                 copy_all_but_topics(settings, topics, table, skip, own, target)
-            return ends
+            return ends if _has_table_of(status, target, settings) else None
 
     ends = await in_daemon_thread(sync)
     return skipped, ends
+
+
+def _has_table_of(status: MirrorStatus, target: Client, settings: MirrorSettings) -> bool:
+    """A restored target has a shorter table, which a quiet mirror notices only at its next refresh."""
+    has_sent = any(partition.end_offset > 0 for topic in status.topics for partition in topic.partitions)
+    if status.table_end_offset is None or not has_sent:
+        return True
+    table = settings.table_topic(status.name), 0
+    if status.table_end_offset < 0 or not partition_counts(target, [table[0]]):
+        return False
+    return end_offsets(target, [table])[table] >= status.table_end_offset

@@ -217,7 +217,7 @@ class Rounds:
         self._producer = self._new_producer()
         self._table_partition = (settings.table_topic(name), 0)
         # The table has reached this offset. It only goes back if the target loses records.
-        self._table_end = 0
+        self.table_end_offset = 0
         # Whether the target has shown the table's settings. None before the first check.
         self._shows_table: bool | None = None
         self._form = Form(settings.codec, ((SITE_HEADER, name.encode()),) if settings.mirror_merge else ())
@@ -240,10 +240,10 @@ class Rounds:
         A mirror without new records would not notice a restore of its target, and let the only copy expire here."""
         table = self._table_partition
         end = end_offsets(self._target, [table])[table]
-        if end < self._table_end:
+        if end < self.table_end_offset:
             logger.warning("the target of the mirror %s has lost records, and gets those that are left", self._name)
             raise MustReconnect
-        self._table_end = end
+        self.table_end_offset = end
         if isinstance(self._producer, RoundProducer) or self._shows_table is False:
             return
         self._shows_table = check_settings(self._target, table[0])
@@ -273,7 +273,7 @@ class Rounds:
         for batch, written in writes:
             for record in batch.records:
                 record.offset += written.offsets[table]
-                self._table_end = max(self._table_end, record.offset + 1)
+                self.table_end_offset = max(self.table_end_offset, record.offset + 1)
         return [record for batch, _ in writes for record in batch.records]
 
     def _require_table(self, written: Written) -> None:

@@ -90,6 +90,8 @@ class OutgoingSession:
         self.blocked: set[TopicPartition] = set()
         # `has_begun`: the first check of the topics has filled `partitions`. `has_copied`: records were written.
         self.has_begun = self.has_copied = False
+        # That of `MirrorStatus`.
+        self.table_end_offset = -1
         self._settings, self._own, self._target = settings, own, target
         self._image = image
         self._name = name
@@ -126,6 +128,7 @@ class OutgoingSession:
             began_s, image = time.monotonic(), self._image()
             copied_bytes = self._rounds.copy({one: sent for one, sent in self.partitions.items() if is_led(image, one)})
             self._progress.after_round(self.partitions, self._lasting.refusals)
+            self.table_end_offset = self._rounds.table_end_offset
             self.has_copied |= bool(copied_bytes)
             self._lasting.round_ended_s = time.monotonic()
             if must_copy_groups and not copied_bytes:

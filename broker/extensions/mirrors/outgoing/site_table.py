@@ -263,8 +263,10 @@ class Stretches:
             found_epoch, end = log.client.retry(partial(epoch_end, log.client, log.partition, epoch))
             offsets, ranked = range(start, max(start, end) if found_epoch == epoch else start), []
             for name, each in stretches.items():
-                # This log can be shorter than its own stretch only if it is a backup from within that stretch.
-                may_be_longer = epoch < current_epoch and (each.first < unsent_offset or each.first in offsets)
+                # This log can be shorter than its own stretch only if it is a backup from within that stretch. If it
+                # has sent a later epoch since, the stretch can also be that of a clone, so only a checksum counts.
+                has_stopped_in_it = each.first < unsent_offset and (own is None or own.leader_epoch <= epoch)
+                may_be_longer = epoch < current_epoch and (has_stopped_in_it or each.first in offsets)
                 evidence = _evidence(each, log, offsets, may_be_longer=may_be_longer)
                 # Of stretches that nothing confirms, the shortest passes over the fewest records.
                 ranked.append((evidence, -each.end if evidence is Evidence.UNCONTRADICTED else each.end, name))

@@ -174,8 +174,7 @@ def test_renamed_site_with_a_new_user_keeps_what_it_receives(tmp_path, centre):
         site.write("readings", "E")
         wait_until(lambda: has_letters(site, "east-prices", "a"))
         wait_until(lambda: not run(["mirrors", "sync", "east", "-b", site.bootstrap]))
-        stored = site.services.metadata
-        wait_until(lambda: any(sent.progress.offset for sent in stored.image.sent_offsets.get("east", {}).values()))
+        assert any(sent.progress.offset for sent in site.services.metadata.image.sent_offsets["east"].values())
 
     with running_site(tmp_path, centre, "west", **entry) as site:
         centre.write("east-prices", "b")

@@ -251,6 +251,44 @@ def test_clone_that_has_lost_its_first_record_neither_skips_nor_repeats_others(s
     assert letters(centre) == f"{sent}yz!"
 
 
+def test_sync_fails_while_a_quiet_site_has_not_noticed_the_restore_of_its_centre(site, centre, tmp_path):
+    site.create(TOPIC, "A")
+    site.merge(centre, mirror_metadata_refresh_interval_ms="3600000")
+    site.wait_until_sent()
+    centre.copy_disk(tmp_path / "backup")
+    site.send("B")
+    centre.replace_disk(tmp_path / "backup")
+
+    assert site.mirrors("sync", "north") == 1 or letters(centre) == "AB"  # the site's report may have come first
+
+    site.send("C")
+    assert letters(centre) == "ABC"
+
+
+@pytest.mark.exhaustive
+def test_clone_without_its_first_record_does_not_take_a_longer_stretch_for_its_own(start, site, centre, tmp_path):
+    """The centre has lost what the clone has sent, and has other records of the same epoch from the original."""
+    site.create(TOPIC)
+    site.merge(centre)
+    site.wait_until_sent()
+    site.copy_disk(tmp_path / "clone" / "data")
+    site.send("ABCDEF")
+    site.stop()
+    centre.copy_disk(tmp_path / "backup")
+    clone = start("clone")
+    clone.name = site.name
+    clone.send("xyz")
+    clone.delete_before(TOPIC, 1)
+    clone.stop()
+    clone.start().send("!")
+    clone.stop()
+
+    centre.replace_disk(tmp_path / "backup")
+    clone.start().wait_until_sent()
+
+    assert letters(centre) == "ABCDEFyz!"
+
+
 @pytest.mark.exhaustive
 def test_restored_backup_repeats_nothing_when_its_first_sent_record_has_expired(site, centre, tmp_path):
     site.create(TOPIC, "AB")
