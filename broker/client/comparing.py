@@ -22,7 +22,7 @@ from millstream.broker.client.consumer import (
 )
 from millstream.broker.client.errors import check
 from millstream.broker.client.offsets import list_offsets
-from millstream.protocol import KafkaError, TopicPartition
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import Buffer, Record, is_legacy, read_batch_header, read_message_set, read_records
 
@@ -68,6 +68,14 @@ class Log:
     def record_at(self, offset: int) -> Record | None:
         """The committed record at this offset, or None if there is none."""
         return next(self.records(offset, offset + 1), None) if self.start() <= offset < self.end() else None
+
+    def epoch_at(self, offset: int) -> int:
+        """The leader epoch of the first batch that ends after this offset. 0 if the offset is deleted."""
+        data = fetch_batch(self.client, self.partition, offset)
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            return 0
+        check(data.error_code, None, about=str(self))
+        return read_batch_header(data.records, 0).partition_leader_epoch if data.records else 0
 
     def last_record(self, start: int, end: int) -> Record | None:
         """The last committed record between these offsets."""

@@ -29,6 +29,7 @@ NO_ID = 0
 REASON_CHARACTERS_MAX = 500
 # The prefixes of the registry's error codes that mean an incompatible (409) or invalid (422) schema.
 _REFUSALS = ("409", "422")
+_OUT_OF_ORDER = "the registry has a later version already, and this one would become the latest"
 
 
 class Subjects:
@@ -55,7 +56,7 @@ class Subjects:
             if self._find(subject):
                 continue
             if subject.key in out_of_order:
-                plan.conflicts.append(f"{subject.place}: {subject.key} is not registered: {out_of_order[subject.key]}")
+                plan.conflicts.append(f"{subject.place}: {subject.key} is not registered: {_OUT_OF_ORDER}")
                 continue
             self._check_text(subject)
             is_new = self._latest(subject.name) is None
@@ -73,21 +74,21 @@ class Subjects:
                 change = Change("alter", "schema", subject.name, f"earlier version {subject.earlier_version}")
             plan.add(change, partial(self._register, subject))
 
-    def _out_of_order(self) -> dict[str, str]:
-        """The reason for each missing earlier version that would become the latest, and for what refers to one."""
+    def _out_of_order(self) -> set[str]:
+        """The keys of the missing earlier versions that would become the latest. Raises SetupError if one is needed."""
         if all(subject.earlier_version is None for subject in self._subjects.values()):
-            return {}
+            return set()
         registered = [subject for subject in self._subjects.values() if self._find(subject)]
         newest = {subject.name: subject.earlier_version or math.inf for subject in registered}
-        reasons = {}
+        keys: set[str] = set()
         for key, subject in self._subjects.items():
             if key in self._registered:
                 continue
             if (subject.earlier_version or math.inf) < newest.get(subject.name, 0):
-                reasons[key] = "the registry has a later version already, and this one would become the latest"
-            elif missing := reasons.keys() & subject.references.values():
-                reasons[key] = f"it refers to {min(missing)}"
-        return reasons
+                keys.add(key)
+            elif missing := keys.intersection(subject.references.values()):
+                raise SetupError(subject.place, f"{key} refers to {min(missing)}, which is missing: {_OUT_OF_ORDER}")
+        return keys
 
     def first_versions(self) -> set[str]:
         """The subjects whose version 1 is the file's schema, and refers only to other such subjects."""

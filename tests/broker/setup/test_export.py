@@ -269,3 +269,29 @@ def test_topic_with_different_numbers_of_replicas_gets_a_note_instead_of_a_numbe
         exported = export(node)
 
         assert "replicas:" not in exported.out and "different numbers" in exported.out + exported.err
+
+
+def test_nothing_changes_if_a_schema_refers_to_a_version_that_cannot_be_added(tmp_path, apply):
+    def price(*names):
+        return {
+            "type": "record",
+            "name": "Price",
+            "fields": [{"name": each, "type": "int", "default": 0} for each in names],
+        }
+
+    order = {"type": "record", "name": "Order", "fields": [{"name": "price", "type": "Price"}]}
+    with full_node(tmp_path) as node:
+        for name, schema in {"old": price("a"), "new": price("a", "b"), "order": order}.items():
+            Path(f"{name}.avsc").write_text(json.dumps(schema))
+        Path("orders.jsonl").write_text('{"price": {"a": 5}}')
+        apply(node, "schemas: {price: new.avsc}", "-r", node.registry)
+        text = """
+            topics: {orders: {records: orders.jsonl}}
+            schemas:
+              price: {file: new.avsc, earlier_versions: [old.avsc]}
+              orders-value: {file: order.avsc, references: {Price: {subject: price, version: 1}}}
+        """
+
+        refused = apply(node, text, "-r", node.registry, code=2)
+
+        assert "refers to price, version 1" in refused.err and node.services.metadata.image.topic("orders") is None

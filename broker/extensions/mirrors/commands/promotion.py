@@ -386,7 +386,7 @@ async def _sync_outgoing(mirrors: Mirrors, name: str, settings: MirrorSettings) 
     if status.warning:
         outcome.messages.append(f"Warning: {status.warning}.")
     if not outcome.refusals and not await wait_for_stored_progress(mirrors, status):
-        outcome.messages.append(f"Warning: {name} has not stored its progress yet, so make no image of its disk.")
+        outcome.refusals.append(f"{name} has not stored its progress yet. See `millstream cluster health`")
     if not outcome.refusals and not settings.mirror_merge:
         outcome.differences = await _spot_check(mirrors, name, status.topics, outcome)
     return outcome

@@ -188,8 +188,8 @@ class MergingSession(OutgoingSession):
                 self._rounds.commit_entries(Stretches(key, inherited).entries())
                 stretches = Stretches(key, known | inherited)
                 stretches.resume(log, leader_epoch, own)
-        if own is not None and unnoted_end_offset:
-            stretches.resume_without_table(log, own, unnoted_end_offset)
+        if own is not None and unnoted_end_offset and (entries := stretches.assume(log, own, unnoted_end_offset)):
+            self._rounds.commit_entries(entries)
         return stretches
 
 

@@ -296,18 +296,24 @@ class Stretches:
             for stretch in self._known.values()
         )
 
-    def resume_without_table(self, log: Log, own: SentProgress, end_offset_max: int) -> None:
+    def assume(self, log: Log, own: SentProgress, end_offset_max: int) -> list[Entry]:
         """Resume after what this cluster knows to have sent, because the entries up to that offset are gone or hidden.
 
-        Raises ClientError or KafkaError."""
+        Returns an entry that says so, because a hidden table may be removed later. Raises ClientError or KafkaError."""
         end = min(own.copied_end_offset, end_offset_max, log.end())
         if own.leader_epoch >= 0:  # after a loss of records here, later epochs have other records at those offsets
             found_epoch, epoch_end_offset = log.client.retry(
                 partial(epoch_end, log.client, log.partition, own.leader_epoch)
             )
             end = min(end, epoch_end_offset) if found_epoch >= 0 else end
-        if end > self.copied_end_offset:
-            self.next_offset, self.copied_end_offset, self.leader_epoch, self._open = end, end, -1, ""
+        if end <= self.copied_end_offset:
+            return []
+        self.next_offset, self.copied_end_offset, self.leader_epoch, self._open = end, end, -1, ""
+        last, name = log.record_at(end - 1), secrets.token_hex(ID_BYTES)
+        checksum, newest_ms = (0, 0) if last is None else (_checksum(last), last.timestamp)
+        stretch = Stretch(log.epoch_at(end - 1), end - 1, checksum, end, checksum, newest_ms, self.lost_records)
+        self._known[name] = stretch
+        return Stretches(self._key, {name: stretch}).entries()
 
     def add(self, batches: Sequence[OutgoingBatch], lost: int) -> list[Entry]:
         """Add written batches, and return the entries to write to the table.

@@ -422,6 +422,31 @@ def test_renamed_site_that_may_not_read_its_former_table_waits_only_where_it_had
     wait_until(lambda: centre.read("alarms") == "BC")
 
 
+@pytest.mark.parametrize("has_deleted", mostly_exhaustive([False, True]))
+def test_renamed_site_repeats_and_loses_nothing_when_its_hidden_former_table_is_removed(start, site, has_deleted):
+    settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+    centre = start("secured", settings | {"allow.everyone.if.no.acl.found": "true"})
+    site.create(TOPIC, "AB")
+    site.merge(centre)
+    site.wait_until_sent()
+    site.stop()
+    acl = ["--deny", "User:ANONYMOUS", "--topic", "mirror-site.north.internal", "--operation", "READ", "--yes"]
+    allowed = ["--allow", "User:ANONYMOUS", "--topic", "mirror-site.north.internal", "--operation", "ALL"]
+    for words in (allowed, acl):
+        assert not run(["acls", "create", *words, "-b", centre.bootstrap])
+    site.start().merge(centre, "south", mirror_renamed_from="north")
+    if has_deleted:
+        site.delete_before(TOPIC, 2)
+    site.wait_until_sent()
+    site.stop()
+
+    delete_topic(centre.client, "mirror-site.north.internal")
+    site.start().wait_until_sent()
+    site.send("C")
+
+    assert (letters(centre), [each.lost_records for each in site.partitions()]) == ("ABC", [0])
+
+
 def test_site_repeats_nothing_when_its_table_has_expired_before_it_was_compacted(site, centre):
     table = "mirror-site.north.internal"
     site.create(TOPIC, "AB")
