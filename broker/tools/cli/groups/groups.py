@@ -21,7 +21,6 @@ from millstream.broker.client.groups import (
 )
 from millstream.broker.client.share_groups import Queue, ShareOffset, describe_queue
 from millstream.broker.health.groups import Cause, event_text, start_text
-from millstream.broker.operations.group_causes import find_causes
 from millstream.broker.operations.groups import plan_deletion
 from millstream.broker.operations.redrive_progress import has_redrive_progress
 from millstream.broker.text.topic_names import CONSUMER_OFFSETS
@@ -117,6 +116,8 @@ class _Described:
         return sorted([*self.uncommitted, *(key for key, row in self.rows.items() if row["lag"])])
 
     def causes(self, client: Client) -> list[Cause]:
+        from millstream.broker.operations.group_causes import find_causes  # imported late: `list` does not need it
+
         positions = dict.fromkeys(self.uncommitted) | self.positions
         return find_causes(client, self.group, positions, self.lagging, is_paused=self.is_paused)
 
