@@ -14,9 +14,17 @@ from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.round_producer import RoundProducer, RoundRefused
 from millstream.broker.client.transactional_producer import encode_records
+from millstream.broker.handlers.forward import PRODUCE_VERSION
 from millstream.broker.tools.cli.app import run
-from millstream.protocol import ErrorCode, KafkaError
-from millstream.protocol.messages.internal import RoundBatch, WriteRoundRequest, WriteRoundResponse
+from millstream.protocol import ApiKey, ErrorCode, KafkaError, encode
+from millstream.protocol.messages.internal import (
+    ForwardRequest,
+    ForwardResponse,
+    RoundBatch,
+    WriteRoundRequest,
+    WriteRoundResponse,
+)
+from millstream.protocol.messages.produce import ProduceRequest
 from millstream.protocol.records import Record
 
 pytestmark = pytest.mark.slow
@@ -218,6 +226,22 @@ def test_round_counts_for_the_quota_of_its_site(centre, topic):
         assert not run(["quotas", "delete", *quota, "producer_byte_rate"])
 
     assert (unlimited.throttle_time_ms, limited.throttle_time_ms > 0) == (0, True)
+
+
+@pytest.mark.parametrize(
+    ("version", "data", "code"),
+    [
+        (PRODUCE_VERSION, encode(ProduceRequest(acks=-1), PRODUCE_VERSION), ErrorCode.NONE),
+        (PRODUCE_VERSION, encode(ProduceRequest(acks=0), PRODUCE_VERSION), ErrorCode.INVALID_REQUIRED_ACKS),
+        (PRODUCE_VERSION, b"\0", ErrorCode.INVALID_REQUEST),
+        (9, encode(ProduceRequest(acks=-1), 9), ErrorCode.UNSUPPORTED_VERSION),
+    ],
+    ids=["valid", "without acks", "cut", "other version"],
+)
+def test_leader_takes_only_the_produce_requests_that_a_coordinator_forwards(centre, version, data, code):
+    request = ForwardRequest(principal="User:site", api_key=ApiKey.PRODUCE, api_version=version, request_data=data)
+
+    assert centre.client.any().send(request, ForwardResponse).error_code == code
 
 
 def test_coordinator_passes_batches_on_to_other_leaders(tmp_path):

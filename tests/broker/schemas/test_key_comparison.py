@@ -7,7 +7,7 @@ import pytest
 
 from millstream.broker.client.errors import UnclearKey
 from millstream.broker.schemas.values.encoding import Encoder
-from millstream.broker.schemas.values.key_comparison import TypedKeys
+from millstream.broker.schemas.values.key_comparison import SCHEMAS_MAX, TypedKeys
 from millstream.broker.schemas.values.schemas import ValueSchema
 from millstream.broker.text.number_types import NumberType
 
@@ -66,6 +66,16 @@ def test_key_with_a_schema(typed, schema_id, stored, expected):
 @pytest.mark.parametrize(("typed", "expected"), [("2", NO), ('{"id": 25}', YES)])
 def test_key_whose_header_names_its_schema_is_no_text(typed, expected):
     assert TypedKeys([typed], None, SCHEMAS.get).include(b"2", [("__key_schema_id", b"\0\0\0\0\1")]) is expected
+
+
+def test_keys_can_name_only_a_limited_number_of_schemas():
+    keys = TypedKeys(["7"], None, lambda name: SCHEMAS[3])
+    # The topic's latest schema counts, too.
+    *allowed, too_many = (b"\0" + number.to_bytes(4) + b"\x028" for number in range(1, SCHEMAS_MAX + 1))
+
+    assert not any(keys.include(key, []) for key in allowed)
+    with pytest.raises(UnclearKey, match=f"more than {SCHEMAS_MAX} schemas"):
+        keys.include(too_many, [])
 
 
 def test_protobuf_key_is_found_in_any_order_of_its_fields():

@@ -237,11 +237,12 @@ def test_download_has_the_committed_messages_behind_an_open_transaction(node, co
 
     def download():
         with urlopen(f"{console.url}/topics/{topic}/download", timeout=TIMEOUT_S) as response:
-            return response.headers.get_filename(), "".join(json.loads(line)["value"] for line in response)
+            warnings = json.loads(response.headers.get("Millstream-Warnings", "[]"))
+            return response.headers.get_filename(), "".join(json.loads(line)["value"] for line in response), warnings
 
-    assert download() == (f"{topic}.jsonl", "AC")
+    assert download() == (f"{topic}.jsonl", "AC", ["The messages of open transactions are left out."])
     node.commit(topic, producer)
-    assert download() == (f"{topic}.jsonl", "ABC")
+    assert download() == (f"{topic}.jsonl", "ABC", [])
 
 
 @pytest.mark.exhaustive

@@ -199,6 +199,20 @@ def test_restored_mirror_deletes_restored_records_only_on_request(there, tmp_pat
         wait_until(lambda: node.read(topic) == "cde")
 
 
+def test_restored_mirror_waits_while_its_source_lacks_the_topic(there, tmp_path, topic):
+    with ThreadNode(tmp_path) as node, TopicMirror(there, node, topic) as mirror:
+        there.create(topic, "abc")
+        mirror.follow()
+        back_up(node)
+        node.stop()
+        delete_topic(there.client, topic)
+
+        restore(node)
+
+        wait_until(lambda: "the source does not show it" in mirror.remarks())
+        assert (node.read(topic), is_healthy(node)) == ("abc", False)
+
+
 def test_copy_deletes_like_its_source_and_reports_records_that_it_never_got(there, here, mirror, topic):
     there.create(topic, "ab")
     mirror.follow()
