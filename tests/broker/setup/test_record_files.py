@@ -214,7 +214,7 @@ def warnings(file):
     [
         ("{}\n\n \n\ufeff{}\n\n", [b"{}", b"{}"], ["line 2: skipped 3 blank lines"]),
         ("a\n\nb\n \n", [b"a", b"", b"b"], ["line 4: skipped 1 blank line"]),
-        ("1%\r9%\r\n", [b"1%\r9%"], []),
+        ("1%\r9%\r\ndone\r\n", [b"1%\r9%", b"done"], []),
     ],
 )
 def test_one_warning_names_the_blank_lines_that_a_text_file_loses(saved, text, found, skipped):
