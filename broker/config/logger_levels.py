@@ -56,7 +56,7 @@ def describe_loggers() -> list[DescribedConfig]:
 def logger_names() -> list[str]:
     existing = [
         name
-        for name in logging.root.manager.loggerDict
+        for name in logging.root.manager.loggerDict.copy()  # an import on another thread adds loggers
         if name.partition(".")[0] in _LOGGER_PREFIXES or name == _AUDIT_LOGGER
     ]
     return [*_ROOT_NAMES, *sorted([*existing, *KAFKA_LOGGERS])]
