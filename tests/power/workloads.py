@@ -8,7 +8,7 @@ from functools import partial
 from zlib import crc32
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import check
+from millstream.broker.client.errors import ClientError, check
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.records import delete_records
 from millstream.broker.client.topics import create_topic
@@ -137,10 +137,19 @@ class Transactions(Workload):
         if written.refused or rng.random() < 0.3:
             self._producer = TransactionalProducer(self.client, "accountant")
             return
-        self._producer.commit()
+        self._commit()
         self._ledger[written.offsets[self.LEDGER]] = _summary(record)
         self._table[record.key] = record.value
         self.acknowledged += 1
+
+    def _commit(self) -> None:
+        """Only a killed node loses a connection here. So its request cannot arrive later, and repeating it is safe."""
+        while True:
+            try:
+                return self._producer.commit()
+            except ClientError as error:
+                if "not known whether" not in str(error):
+                    raise
 
     def check(self) -> None:
         ledger = read_partition(self.client, self.LEDGER)
