@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 from support.processes.application_tests import run_application_tests
@@ -74,6 +75,7 @@ def real(tmp_path, monkeypatch):
             "KAFKA_ADMIN_PORT": cluster.control_address.partition(":")[2],
             "MILLSTREAM_COMMAND_CONFIG": tmp_path / "client.properties",
             "TMPDIR": tmp_path,
+            "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
         }.items():
             monkeypatch.setenv(name, str(value))
         yield cluster
