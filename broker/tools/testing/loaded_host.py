@@ -56,7 +56,8 @@ class _Loader:
 
     def fork(self, log: IO[bytes]) -> ForkedHost:
         """Returns without waiting. If the loader fails, the host's output ends."""
-        assert sys.platform == "linux"
+        if sys.platform != "linux":
+            raise NotImplementedError("only Linux has loaded hosts")
         with ExitStack() as sent:
             directory = os.open(".", os.O_PATH)
             sent.callback(os.close, directory)
