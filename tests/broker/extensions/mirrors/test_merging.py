@@ -207,7 +207,7 @@ def test_older_image_of_the_disk_continues_without_a_command(site, centre, tmp_p
 
 
 def test_newer_records_are_sent_when_the_first_of_their_epoch_is_gone(site, centre, tmp_path):
-    """No checksum can be compared, as after a compaction."""
+    """The site has deleted the record whose checksum the centre has noted, as a compaction can do."""
     site.create(TOPIC, "A")
     site.copy_disk(tmp_path / "image")
     site.write(TOPIC, "BCDEF")
