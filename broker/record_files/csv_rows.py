@@ -96,6 +96,8 @@ class CsvRows:
         """The number of lines of the row that begins at `start`, which is the line `number`. 0 if it is invalid."""
         length = self._length_by_quotes(start)
         if length <= 1 and number >= self._unjoined_end and _is_continued(self._lines[start]):
+            if number <= self._skipped_lines and not _shape_of(self._previous) and not _shape_of(self._lines[start]):
+                return 1  # a title, with which the first row must not be skipped
             joined, line_count = self._length_by_backslashes(start)
             if joined != 1:
                 length = joined
@@ -106,11 +108,15 @@ class CsvRows:
     def _length_by_backslashes(self, start: int) -> tuple[int, int]:
         """0 if the lines can be one row or several. Also returns how many lines the backslashes connect."""
         # A delimiter that only one of these rows has is text.
-        wanted = _preferring_tabs(_shape_of(self._first) & _shape_of(self._previous) or _shape_of(self._previous))
+        wanted = self._delimiters(_shape_of(self._first) & _shape_of(self._previous) or _shape_of(self._previous))
         lines = self._continued(start, wanted)
         if not wanted:  # there is no row before, or only a title
-            wanted = _preferring_tabs(_shape_of(b"\n".join(self._continued(start + len(lines), wanted))))
+            wanted = self._delimiters(_shape_of(b"\n".join(self._continued(start + len(lines), wanted))))
         return _length_of_row(lines, wanted), len(lines)
+
+    def _delimiters(self, shape: _Shape) -> _Shape:
+        """In TSV, the other delimiters are text also in a row without tabs."""
+        return {(sign, count) for sign, count in _preferring_tabs(shape) if sign == _TAB or self._table is _CSV}
 
     def _continued(self, start: int, wanted: _Shape) -> list[bytes]:
         """The lines that backslashes join, until they are too many for a row of the `wanted` shape."""

@@ -5,10 +5,12 @@ import io
 import json
 import random
 import re
+from functools import partial
 from itertools import pairwise
 
 import pytest
 
+from millstream.broker.record_files.layouts import settled
 from millstream.broker.record_files.lines import Content, InvalidLine, Layout, LineLimit, ReadOptions
 from millstream.broker.record_files.readers import _read
 
@@ -115,6 +117,18 @@ def test_skipped_line_may_open_a_cell_but_no_later_one():
     assert [(number, text[:6]) for number, text in found] == [(1, b'"Price'), (2, b"1,a"), (3, "a quot")]
 
 
+def test_backslash_at_the_end_of_a_skipped_title_takes_no_row_with_it():
+    found = read_in_pieces(random.Random(0), b"Files in C:\\\n1,a\n2,b\n", "a.csv", skipped_lines=1)
+
+    assert [text for number, text in found if number > 1] == [b"1,a", b"2,b"]
+
+
+def test_row_that_begins_in_the_skipped_lines_stays_whole():
+    found = read_in_pieces(random.Random(0), b"a,1\nb\\\nc,2\nd,3\n", "a.csv", skipped_lines=2)
+
+    assert [text for number, text in found if number > 2] == [b"d,3"]
+
+
 def with_doubled_quotes(cells, delimiter):
     csv.writer(text := io.StringIO(), delimiter=delimiter).writerow(cells)
     return text.getvalue().removesuffix("\r\n")
@@ -147,7 +161,9 @@ def test_rows_of_mysql_are_read_back(end, name, delimiter):
         assert [text for _, text in found] == [row.encode() for row in rows]
 
 
-@pytest.mark.parametrize("data", [b"1\ttwo\\\nlines\t2\n", b"one\ntwo\\\nlines\nthree\n"])
+@pytest.mark.parametrize(
+    "data", [b"1\ttwo\\\nlines\t2\n", b"one\ntwo\\\nlines\nthree\n", b"one, please\ntwo\\\nlines\nthree\n"]
+)
 def test_backslash_that_may_continue_a_row_is_refused_if_no_other_row_decides(data):
     *_, (_, refusal) = read_in_pieces(random.Random(0), data, "a.tsv")
 
@@ -159,11 +175,32 @@ def test_backslash_at_the_end_of_a_cell_is_text(data):
     assert [text for _, text in read_in_pieces(random.Random(0), data, "a.tsv")] == data.splitlines()
 
 
+def test_cell_of_mysql_may_have_many_lines():
+    rows = [b"1\ta", b"2\t" + b"line\\\n" * 40 + b"end", b"3\tc"]
+
+    assert [text for _, text in read_in_pieces(random.Random(0), b"\n".join(rows), "a.tsv")] == rows
+
+
+def test_carriage_return_in_the_first_of_several_lines_is_text():
+    found = read_in_pieces(random.Random(0), b"10%\r100%\ndone\n", "a.txt", layout=Layout.LINES)
+
+    assert found == [(1, b"10%\r100%"), (2, b"done")]
+
+
 @pytest.mark.parametrize("layout", [Layout.LINES, Layout.CSV])
 def test_carriage_returns_end_records_before_a_final_line_feed(layout):
     found = read_in_pieces(random.Random(0), b"1,a\r2,b\r3,c\n", "a.txt", layout=layout)
 
     assert found == [(1, b"1,a"), (2, b"2,b"), (3, b"3,c")]
+
+
+def test_file_without_a_suffix_is_refused_only_if_carriage_returns_end_all_but_its_last_line():
+    options = ReadOptions("")
+
+    with pytest.raises(InvalidLine, match="carriage return alone"):
+        settled(lambda: iter([b"1,a\r2,b\r3,c\n"]), "a", options, "{}")
+    for data in (b"10%\r100%\ndone\n", b"one line\r\n"):
+        assert settled(partial(iter, [data]), "a", options, "{}") == options
 
 
 @pytest.mark.parametrize("name", ["a.log", None])
