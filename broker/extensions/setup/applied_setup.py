@@ -158,9 +158,11 @@ class AppliedSetup:
         schemas = self._setup.schemas
         needed = {schemas[key[1]].name for key in self._changed if key[0] == "schema" and key[1] in schemas}
         needed |= {f"{name}-{side}" for name, topic in topics.items() if topic.records for side in ("key", "value")}
-        for subject in reversed(list(schemas.values())):
-            if subject.name in needed:
-                needed.update(schemas[key].name for key in subject.references.values() if key in schemas)
+        added = needed
+        while added:  # one pass is not enough: a subject's latest version can follow what refers to an earlier one
+            referred = (key for each in schemas.values() if each.name in added for key in each.references.values())
+            added = {schemas[key].name for key in referred if key in schemas} - needed
+            needed |= added
         return {
             name: each if ("schema", name, "compatibility") in self._changed else replace(each, compatibility=None)
             for name, each in schemas.items()

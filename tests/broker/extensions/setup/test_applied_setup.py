@@ -129,6 +129,20 @@ def test_only_a_changed_entry_is_applied_and_so_is_its_return(start, old, new, e
     assert names(start()) <= expected
 
 
+def test_changed_schema_comes_with_all_that_the_versions_of_its_references_refer_to(start):
+    text = """schemas:
+      order: {file: %s, references: {Price: {subject: price, version: 1}}}
+      price: {file: other.avsc, earlier_versions: [id.avsc], references: {Unit: {subject: unit, version: 1}}}
+      unit: {file: other.avsc, earlier_versions: [id.avsc]}
+      unrelated: id.avsc
+    """
+    start(text % "id.avsc")
+
+    changes = start(text % "other.avsc")
+
+    assert names(changes) == {"order", "price", "price, version 1", "unit", "unit, version 1"}
+
+
 def test_deleted_topic_returns_whole_when_one_of_its_entries_changes(start, path):
     start()
     changes = start(FILE.replace("segment.ms: 5", "segment.ms: 6"), image(topics=()))
@@ -178,6 +192,18 @@ def test_entries_of_level_35_stay_in_their_file_until_the_level_is_raised(start,
     assert start() == start() == Setup()
 
     assert file_of_level_35.exists()
+
+
+def test_start_warns_only_until_the_level_is_raised(start, cluster, caplog):
+    raised, cluster.noted = cluster.noted, AppliedSetups()
+
+    start()
+
+    assert "set-up file again: the active controller has not raised metadata.version to 36" in caplog.text
+    cluster.noted = raised
+    caplog.clear()
+    start()
+    assert not caplog.text
 
 
 def test_recovered_cluster_gets_the_whole_file_despite_entries_of_level_35(start, file_of_level_35):
