@@ -18,8 +18,10 @@ from support.thread_node import ThreadNode
 from support.waiting import wait_until
 
 from millstream.broker import operations
+from millstream.broker.client.errors import ClientError
 from millstream.broker.client.group_consumer import Membership
 from millstream.broker.client.groups import describe_group
+from millstream.broker.client.mirrors import MirrorStatus, require_outgoing
 from millstream.broker.operations.plan import Plan
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.testing.cluster_client import ClusterClient
@@ -171,6 +173,42 @@ def test_change_of_an_outgoing_mirror_and_its_dry_run_are_refused_alike(node, to
     assert refusal in command(f"mirrors {words} {option}", code=1)
 
 
+def test_dry_run_of_an_alteration_is_refused_like_the_change(node, topic, command):
+    with_copy(node, topic)
+
+    assert "prefix of a mirror cannot" in command("mirrors alter NAME --set mirror.topic.prefix=a. --dry-run", code=1)
+
+
+def test_dry_run_of_an_acceptance_counts_the_losses_of_an_outgoing_mirror(node, topic, command):
+    node.create(topic, "a")
+    with_mirror(node, topic, "out")
+    wait_until(lambda: [each.lag for each in mirrored(node, topic)] == [0])
+
+    assert "about 0 lost records" in command("mirrors accept-loss NAME --dry-run")
+    assert "Nothing to skip" in command("mirrors skip NAME NAME:0 0", typed="")
+
+
+@pytest.mark.parametrize("option", ["", "--dry-run"])
+def test_incompatible_schema_is_refused_unless_the_subject_has_it(node, topic, command, tmp_path, option):
+    for kind in ("int", "long", "string"):
+        (tmp_path / f"{kind}.avsc").write_text(f'"{kind}"')
+    for kind in ("int", "long"):
+        command(f"schemas create NAME {tmp_path}/{kind}.avsc")
+
+    assert "nothing was created" in command(f"schemas create NAME {tmp_path}/string.avsc {option}", code=1)
+    assert "was changed" in command(f"schemas create NAME {tmp_path}/int.avsc {option}")
+    assert registry(node).get(f"/subjects/{topic}/versions") == [1, 2]
+
+
+def test_outgoing_mirror_is_not_changed_while_no_node_reports_on_it():
+    status = MirrorStatus("up", settings={"mirror.direction": "out"}, problem="its node does not answer")
+
+    with pytest.raises(ClientError, match="nothing has changed: its node does not answer"):
+        require_outgoing(status)
+    status.node_id = 0  # now the problem is only that of its target
+    require_outgoing(status)
+
+
 def test_dry_run_does_not_count_the_losses_of_an_incoming_mirror(node, topic, command):
     with_copy(node, topic)
 
@@ -183,6 +221,14 @@ def test_dry_run_does_not_show_unknown_damage_as_none(node, topic, command, case
 
     assert "The damage is not known for node 2" in command("partitions check NAME --give-up --dry-run", code=1)
     assert "needs --give-up" in command("partitions check NAME --dry-run", code=2)
+
+
+def test_dry_run_names_no_damage_in_an_intact_partition(node, topic, command):
+    node.create(topic, "a")
+
+    said = command("partitions check NAME --give-up --dry-run")
+
+    assert "not known" not in said and "has repaired" not in said and "gives up the offsets" not in said
 
 
 @pytest.mark.parametrize(

@@ -162,7 +162,9 @@ def create(
     before = registry.get(f"/subjects/{_quoted(subject)}/versions") or ()
     plan = plan_registration(registry.ask, subject, request)
     if dry_run:
-        _require_compatible(registry, subject, request)
+        # The registry accepts a version that the subject has, also if that is not compatible with the latest one.
+        if not before or registry.ask("POST", f"/subjects/{_quoted(subject)}", request) is None:
+            _require_compatible(registry, subject, request)
         show_dry_run(plan, as_json=as_json)
         return
     try:
