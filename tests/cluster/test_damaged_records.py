@@ -72,6 +72,11 @@ def test_command_repairs_what_a_replica_has_and_reports_the_rest_until_it_is_giv
     assert len(list(tmp_path.rglob("*.log.damaged"))) == 3
     assert read_to_the_end(cluster) == VALUES
 
+    flip(directory, b"payment 0300")
+    code, _, errors = command(cluster, capfd, "partitions", "check", "payments", "--give-up", "--dry-run")
+
+    assert (code, "has repaired 1 place" in errors, "gives up" in errors) == (0, True, False)
+
     flip(tmp_path, b"payment 0500")
     code, output, _ = command(cluster, capfd, "partitions", "check", "--node", "2", "--json")
 

@@ -205,6 +205,7 @@ MISTAKES = [
     (ACL + "allow: User:a\n    operations: read\n    cluster: no\n", 5, "use true, false"),
     ("quotas:\n  - user: a\n    producer_bytes_rate: 1\n", 3, "did you mean producer_byte_rate?"),
     ("quotas:\n  - user: a\n    producer_byte_rate: 1Mb\n", 3, "or for bytes 1MB"),
+    ("quotas:\n  - user: a\n    request_percentage: 1MB\n", 3, "or for bytes 1MB"),
     (
         "quotas:\n  - {ip: '::1', connection_creation_rate: 1}\n  - {ip: '0::1', connection_creation_rate: 2}",
         3,
