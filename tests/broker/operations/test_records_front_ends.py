@@ -101,7 +101,8 @@ def test_key_of_a_compacted_topic_with_its_own_partitioner_needs_a_choice(node, 
     assert run(["produce", topic, "--key", "new", "--file", ends.file("a"), "-b", node.bootstrap]) == 1
     assert re.search("records erase.*--partitioner java.*--partition NUMBER", capfd.readouterr().err)
     for what, form in (("messages", {"key": "new"}), ("lines", {"lines": "new:a", "key_separator": ":"})):
-        assert "fit neither" in ends.console.refusal(f"/topics/{topic}/{what}", form)[1]
+        _, reason = ends.console.refusal(f"/topics/{topic}/{what}", form)
+        assert re.search('fit neither.*choose the "Partitioner for keys"', reason)
     with pytest.raises(ClusterError, match="fit neither"):
         ends.cluster.produce(topic, [("new", "a")])
 

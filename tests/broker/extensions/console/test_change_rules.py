@@ -13,6 +13,8 @@ from support.waiting import DEADLINE_S, wait_until
 
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.share_groups import set_start_offsets
+from millstream.broker.extensions.console.cluster.cluster_views import DuplicateProgress
+from millstream.broker.extensions.console.topics.duplicates import progress_section
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import KafkaError
 
@@ -249,6 +251,12 @@ def test_duplicate_is_incomplete_when_a_record_is_refused(console, orders):
 
     assert "refused the message" in duplicate(console, orders)
     assert "first change that setting of the source" in console.page(f"/topics/{orders}-copy")
+
+
+def test_duplicate_that_has_ended_without_a_refusal_may_simply_be_repeated():
+    progress = DuplicateProgress("orders", is_running=False, error="somebody stopped it")
+
+    assert "somebody stopped it. Delete this topic, and copy it again." in str(progress_section("copy", progress))
 
 
 def test_registry_needs_a_topic_that_keeps_its_schemas_and_has_no_other_writer(node, console):

@@ -126,6 +126,13 @@ def test_partition_without_a_leader_counts_as_unknown_and_not_as_zero(node, cons
     wait_until(lambda: "<code>millstream" in console.page("/"))
 
 
+def test_page_that_lacks_a_partition_is_not_downloaded(console):
+    status, reason = console.refusal("/topics/split/download?count=5&committed=true")
+
+    assert (status, reason.partition(".")[0]) == (503, "messages would be missing in the file")
+    assert json.loads(console.page("/topics/split/download?count=1&partition=0"))["value"] == "b"
+
+
 def test_effect_on_a_partition_without_a_leader_is_unknown_and_not_none(node, console):
     commit_offsets(node.client, "stuck", {("away", 0): 0})
     shorter = {"name": "retention.ms", "value": "1"}

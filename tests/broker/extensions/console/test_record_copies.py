@@ -16,6 +16,8 @@ from support.thread_node import ThreadNode
 
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.topics import delete_topic
+from millstream.broker.extensions.console.gateway import gateway
+from millstream.broker.extensions.console.messages import downloads
 from millstream.broker.extensions.console.messages.found_records import (
     PART_BYTES_MAX,
     Fetched,
@@ -150,6 +152,23 @@ def test_download_whose_schema_id_means_another_schema_here_needs_a_schema(tmp_p
         assert values(console, "/topics/orders/download") == [{"id": 1, "amt": "12.50", "state": "NEW"}] * 3
 
 
+def test_download_with_a_schema_is_not_sent_while_the_registry_is_silent(node, console, topic, tmp_path, monkeypatch):
+    node.create(topic, "A")
+    register(console, topic)
+    send_order(console, topic, 1, "12.50", "NEW")
+    lines, path = console.page(f"/topics/{topic}/download"), f"/topics/{topic}/lines"
+    monkeypatch.setattr(gateway, "REGISTRY_TIMEOUT_S", 0)  # a new registry must first create its topic
+
+    with node_with_registry(tmp_path) as target:
+        target.create(topic)
+
+        refusal = console_of(target).refusal(path, {"lines": lines, "format": "json", "as_written": "true"})
+        console_of(target).change(path, lines=lines.splitlines()[0])
+
+        assert refusal == (503, "nothing was sent: the schema registry does not answer")
+        assert target.read(topic) == "A"
+
+
 def test_search_and_its_download_use_decoded_values_and_one_key(node, console, topic):
     node.create(topic)
     register(console, topic)
@@ -227,7 +246,20 @@ def test_download_leaves_out_the_named_offsets_and_refuses_other_forms(node, con
     assert "must look like" in console.refusal(f"/topics/{topic}/download?without=1")[1]
 
 
-@pytest.mark.exhaustive
+def download(console, topic, query=""):
+    """The name of the file, its values, and the warnings."""
+    with urlopen(f"{console.url}/topics/{topic}/download?{query}", timeout=TIMEOUT_S) as response:
+        warnings = json.loads(response.headers.get("Millstream-Warnings", "[]"))
+        return response.headers.get_filename(), "".join(json.loads(line)["value"] for line in response), warnings
+
+
+@pytest.fixture
+def one_check_for_transactions(monkeypatch):
+    for name in ("TRANSACTION_WAIT_S", "TRANSACTION_POLL_S"):
+        monkeypatch.setattr(downloads, name, 0.001)
+
+
+@pytest.mark.usefixtures("one_check_for_transactions")
 def test_download_has_the_committed_messages_behind_an_open_transaction(node, console, topic):
     node.create(topic, "A")
     node.begin(topic, "x")
@@ -235,14 +267,24 @@ def test_download_has_the_committed_messages_behind_an_open_transaction(node, co
     producer = node.begin(topic, "B")
     node.write(topic, "C")
 
-    def download():
-        with urlopen(f"{console.url}/topics/{topic}/download", timeout=TIMEOUT_S) as response:
-            warnings = json.loads(response.headers.get("Millstream-Warnings", "[]"))
-            return response.headers.get_filename(), "".join(json.loads(line)["value"] for line in response), warnings
-
-    assert download() == (f"{topic}.jsonl", "AC", ["The messages of open transactions are left out."])
+    assert download(console, topic) == (f"{topic}.jsonl", "AC", ["The messages of open transactions are left out."])
     node.commit(topic, producer)
-    assert download() == (f"{topic}.jsonl", "ABC", [])
+    assert download(console, topic) == (f"{topic}.jsonl", "ABC", [])
+
+
+@pytest.mark.usefixtures("one_check_for_transactions")
+def test_download_of_a_page_is_partial_while_a_transaction_hides_its_end(node, console, topic):
+    node.create(topic, "A")
+    producer = node.begin(topic, "B")
+    node.write(topic, "C")
+
+    name, letters, warnings = download(console, topic, "count=5")
+
+    assert (name, letters) == (f"{topic}.partial.jsonl", "A")
+    assert "An open transaction hides the newest messages from a page." in warnings
+    assert download(console, topic, "count=5&committed=true") == (f"{topic}.jsonl", "A", [])
+    node.commit(topic, producer)
+    assert download(console, topic, "count=5") == (f"{topic}.jsonl", "ABC", [])
 
 
 @pytest.mark.exhaustive
