@@ -1,6 +1,7 @@
 """`millstream.open`: a durable broker for any Python program."""
 
 import asyncio
+import fcntl
 import os
 import select
 import signal
@@ -9,7 +10,7 @@ import subprocess
 import sys
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 
 import pytest
 from support.processes.broker_process import BrokerProcess
@@ -18,7 +19,9 @@ from support.processes.ended import wait_until_ended
 from support.waiting import wait_until
 
 import millstream
-from millstream.broker.tools.cli.announcement import running_node
+from millstream.broker.client.errors import ClientError
+from millstream.broker.tools.cli.announcement import Announcement, RunningNode, running_node
+from millstream.broker.tools.testing import durable_node, host_process
 
 pytestmark = [pytest.mark.slow, pytest.mark.exhaustive]
 PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
@@ -47,6 +50,12 @@ def values(broker, topic):
 
 def is_alive(pid):
     return os.path.exists(f"/proc/{pid}")
+
+
+def lower_limit_of_hosts(monkeypatch, name, value):
+    """A host is a new Python, so it must lower the limit itself."""
+    program = f"from millstream.broker.tools.testing import durable_node, host; durable_node.{name} = {value}"
+    monkeypatch.setattr(host_process, "python_command", lambda _: [sys.executable, "-c", f"{program}; host.main()"])
 
 
 def test_folder_keeps_its_records_groups_and_ports(tmp_path, monkeypatch):
@@ -145,6 +154,51 @@ def test_crashed_node_is_started_again_on_its_port(opened, topic):
     assert node_pid(opened.directory) != crashed
     with millstream.open(opened.directory) as again:
         assert again is opened
+
+
+def test_crashed_node_stays_down_after_the_last_attempt_and_a_new_log_says_why(tmp_path, monkeypatch):
+    lower_limit_of_hosts(monkeypatch, "RESTART_PAUSES_S", (0, 0))
+    log = tmp_path / ".run/node.log"
+    with millstream.open(tmp_path) as broker:
+        (tmp_path / "meta.properties").write_text("damaged")
+        os.truncate(log, durable_node.LOG_BYTES_MAX + 1)
+
+        os.kill(node_pid(tmp_path), signal.SIGKILL)
+
+        wait_until(broker._host.has_ended)
+    assert running_node(tmp_path) is None
+    assert log.read_text().count("millstream.open: the broker did not start") == 2
+    assert log.read_text().endswith("the node stays down after 2 attempts: call millstream.open again\n")
+    assert log.with_name("node.log.old").stat().st_size > durable_node.LOG_BYTES_MAX
+
+
+def test_start_fails_and_frees_the_folder_when_the_node_is_not_ready_in_time(tmp_path, monkeypatch):
+    lower_limit_of_hosts(monkeypatch, "READY_TIMEOUT_S", 0)
+
+    with pytest.raises(millstream.ClusterError, match="the broker was not ready after 0 s"):
+        millstream.open(tmp_path)
+
+    assert running_node(tmp_path) is None
+    for name in (".lock", ".run/host.lock"):
+        with open(tmp_path / name, "ab") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+def test_wait_for_the_process_that_has_the_folder_ends_with_its_broker_or_at_the_limit(tmp_path, monkeypatch):
+    other, announcement = RunningNode("other", False, "", "", {}, ""), Announcement(tmp_path)
+
+    def join(wait):
+        with closing(durable_node.DurableNode(tmp_path, {}, 0, os.getpid(), wait)) as node:
+            return node.join_or_start()
+
+    with open(tmp_path / ".lock", "wb") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # like a node that recovers its logs
+        assert join(wait=lambda *_: announcement.publish(other)) == other
+        announcement.withdraw()
+
+        monkeypatch.setattr(durable_node, "OTHER_PROCESS_WAIT_S", 0)
+        with pytest.raises(ClientError, match=r"has not announced a broker within 0 s.*\.lock there has its process"):
+            join(wait=lambda *_: False)
 
 
 def test_node_that_was_stopped_by_a_signal_stays_down_until_the_next_call(tmp_path):
