@@ -2,7 +2,7 @@
 
 import json
 import re
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from random import Random
 
@@ -10,6 +10,8 @@ import pytest
 import yaml
 from support.exhaustive import mostly_exhaustive
 from support.mirrors import connected
+from support.mirrors.proxy import Proxied, proxy_listeners
+from support.network.canned_http import answer, serving
 from support.plan_cases import two_nodes
 from support.processes.ports import free_ports
 from support.thread_node import ThreadNode
@@ -23,10 +25,12 @@ from millstream.broker.client.reassignments import reassign
 from millstream.broker.client.registry import RegistryClient, quoted
 from millstream.broker.client.users import Credential, alter_user, describe_users
 from millstream.broker.security import CLUSTER_NAME, SCRAM_MECHANISMS, Acl, AclEffect, Operation, PatternType, Resource
-from millstream.broker.setup import exported_topics
+from millstream.broker.setup import exported_topics, reader, yaml_tree
+from millstream.broker.setup.exported_schemas import exported_schemas
 from millstream.broker.setup.yaml_text import yaml_text
 from millstream.broker.setup.yaml_tree import parse_tree
 from millstream.broker.tools.cli.app import run
+from millstream.protocol import ApiKey
 from millstream.protocol.config_numbers import ResourceType
 
 AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
@@ -145,6 +149,7 @@ def test_export_changes_nothing_in_its_cluster_and_gives_an_empty_one_the_same(
         assert unchanged.out == ""
         assert export(second, "-r", second.registry) == exported
         assert "secret" not in exported.out and "hunter2" not in exported.out
+        assert f"put the passwords into these variables: {variables[0]}" in exported.err
         assert len(set(variables)) == len(describe_users(first.client)) + 1
         assert set(describe_entries(second.client, EVERYTHING)) == set(describe_entries(first.client, EVERYTHING))
         assert describe_quotas(second.client) == describe_quotas(first.client)
@@ -215,6 +220,24 @@ def test_what_the_user_may_not_read_is_an_error(tmp_path, export, apply, denied,
         assert "acls:" in export(node, "--without", section).out
 
 
+def test_each_section_that_needs_a_denied_permission_on_the_cluster_is_an_error(tmp_path, export):
+    def deny(*operations):
+        create_acls(node.client, [acl(AclEffect.DENY, each, Resource.CLUSTER, CLUSTER_NAME) for each in operations])
+
+    with ThreadNode(tmp_path, AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}) as node:
+        create_acls(node.client, [acl(AclEffect.ALLOW, Operation.ALL, Resource.CLUSTER, CLUSTER_NAME)])
+        deny(Operation.DESCRIBE, Operation.CLUSTER_ACTION)
+        assert "unknown which topics are their copies" in export(node, code=1).err
+        deny(Operation.DESCRIBE_CONFIGS)
+
+        without = []
+        for section in ("topics", "groups", "users", "acls", "quotas", "mirrors"):
+            refused = export(node, *without, code=1)
+            assert refused.out == "" and f"--without {section}" in refused.err
+            without += ["--without", section]
+        assert export(node, *without).out == "topics: {}\n"
+
+
 def test_hidden_topics_are_noticed_on_a_broker_that_cannot_list_them(tmp_path, monkeypatch):
     monkeypatch.setattr("millstream.broker.client.configs.LIST_ANY_KIND_MIN_VERSION", 99)
     settings = AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}
@@ -226,6 +249,90 @@ def test_hidden_topics_are_noticed_on_a_broker_that_cannot_list_them(tmp_path, m
 
         with pytest.raises(ClientError, match="may be hidden"):
             exported_topics.exported_topics(client, [])
+
+
+@pytest.fixture(scope="module")
+def proxied(tmp_path_factory):
+    """A node with a topic and two ACLs, behind a proxy that can change its answers."""
+    node = ThreadNode(tmp_path_factory.mktemp("proxied"), AUTHORIZER | {"super.users": "User:ANONYMOUS"})
+    internal, advertised = free_ports(2)
+    node.settings |= proxy_listeners(node.bootstrap.rpartition(":")[2], internal, advertised)
+    with node, closing(Proxied(node.bootstrap, advertised, internal)) as proxy:
+        node.create("orders", configs={"retention.ms": "-1"})
+        create_acls(node.client, [acl(AclEffect.ALLOW, Operation.READ, Resource.GROUP, name) for name in "ab"])
+        yield proxy
+
+
+def test_setting_whose_value_the_broker_hides_is_an_error(proxied, export, monkeypatch):
+    def hide_values(request, ask):
+        response = ask()
+        for config in response.results[0].configs:
+            config.value = None
+        return response
+
+    monkeypatch.setitem(proxied.changes, ApiKey.DESCRIBE_CONFIGS, hide_values)
+
+    refused = export(proxied, code=1)
+
+    assert refused.out == "" and "hides the value of retention.ms of orders" in refused.err
+
+
+def test_acl_for_a_resource_type_of_a_newer_broker_is_an_error(proxied, export, monkeypatch):
+    def with_unknown_type(request, ask):
+        response = ask()
+        response.resources[0].resource_type = 99
+        return response
+
+    monkeypatch.setitem(proxied.changes, ApiKey.DESCRIBE_ACLS, with_unknown_type)
+
+    refused = export(proxied, code=1)
+
+    assert refused.out == "" and "the resource type 99. To leave them out, add --without acls" in refused.err
+
+
+def test_section_that_apply_would_refuse_is_an_error(proxied, export, monkeypatch):
+    monkeypatch.setattr(reader, "ACLS_MAX", 1)
+
+    refused = export(proxied, code=1)
+
+    assert refused.out == "" and re.search("no set-up file can have this: .* 1 ACLs.*--without acls", refused.err)
+    assert "orders" in export(proxied, "--without", "acls").out
+
+
+def test_file_that_is_too_large_for_apply_must_be_exported_in_parts(proxied, export, monkeypatch):
+    part = export(proxied, "--without", "acls")
+    monkeypatch.setattr(yaml_tree, "CHARACTERS_MAX", len(part.out))
+
+    refused = export(proxied, code=1)
+
+    assert refused.out == "" and "characters. Export some sections by themselves" in refused.err
+    assert export(proxied, "--without", "acls") == part
+
+
+VERSION = {"id": 1, "version": 1, "schema": '"int"'}
+
+
+@pytest.mark.parametrize(
+    ("status", "version", "reason"),
+    [
+        ("404 Not Found", {"error_code": 40402}, "a schema was deleted during the export. Run it again"),
+        ("200 OK", VERSION | {"ruleSet": {"domainRules": [{"name": "positive"}]}}, "id has metadata or rules"),
+        (
+            "200 OK",
+            VERSION | {"references": [{"name": "Price", "subject": "price", "version": 2}]},
+            "id refers to version 2 of price, which is not listed",
+        ),
+    ],
+    ids=["deleted", "rules", "unlisted reference"],
+)
+def test_version_that_cannot_be_exported_whole_is_an_error(status, version, reason):
+    # The subjects, those of other contexts, and the numbers of the versions.
+    lists = [answer(b'["id"]'), answer(b"[]"), answer(b"[1]")]
+
+    with serving(*lists, answer(json.dumps(version).encode(), status)) as server:
+        registry = RegistryClient(server.url, timeout_s=60, tls=None)
+        with pytest.raises(ClientError, match=reason):
+            exported_schemas(registry)
 
 
 def test_version_that_is_added_to_an_existing_subject_must_be_compatible(tmp_path, apply):
