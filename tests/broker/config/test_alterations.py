@@ -16,6 +16,7 @@ from millstream.broker.config.logger_levels import (
     alter_loggers,
     check_logger_alterations,
     describe_loggers,
+    logger_names,
 )
 from millstream.broker.config.topic_configs import check_topic_changes, topic_definition
 from millstream.protocol.config_numbers import AlterOperation
@@ -114,6 +115,22 @@ def logger() -> Iterator[logging.Logger]:
 
 def level_of(name: str) -> str | None:
     return next(config.value for config in describe_loggers() if config.name == name)
+
+
+def test_loggers_are_listed_while_another_one_is_added(monkeypatch: pytest.MonkeyPatch) -> None:
+    loggers = logging.root.manager.loggerDict
+
+    class InterruptedName(str):
+        """Adds a logger in the middle of the listing, as an import on another thread can."""
+
+        def partition(self, separator: str) -> tuple[str, str, str]:
+            monkeypatch.setitem(loggers, "late", logging.Logger("late"))
+            return super().partition(separator)
+
+    monkeypatch.setitem(loggers, InterruptedName("millstream.early"), logging.Logger("millstream.early"))
+
+    assert "millstream.early" in logger_names()
+    assert "late" in loggers
 
 
 def test_log_level_returns_to_the_parents_when_deleted(logger: logging.Logger) -> None:
