@@ -56,6 +56,12 @@ class TimedOut(Unreachable):
     """The broker did not respond within the timeout. It is not retried: the retry would wait just as long."""
 
 
+class CommitInterrupted(ClientError):
+    """The connection was lost during the commit of a transaction, which may have happened or not.
+
+    Unlike `Unreachable`, it is not retried: the lost request could still commit a part of the next transaction."""
+
+
 def check(error_code: int, message: str | None, *, about: str) -> None:
     """Raise KafkaError unless `error_code` is NONE.
 

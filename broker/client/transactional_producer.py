@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
-from millstream.broker.client.errors import ClientError, TimedOut, Unreachable, check
+from millstream.broker.client.errors import CommitInterrupted, TimedOut, Unreachable, check
 from millstream.broker.client.offsets import CommittedOffset
 from millstream.broker.wire.requests import produce_request
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
@@ -169,7 +169,7 @@ class TransactionalProducer:
         return written
 
     def commit(self) -> None:
-        """Raises ClientError if the connection is lost during the commit, which may then have happened or not."""
+        """Raises CommitInterrupted if the connection is lost during the commit, which may then have happened or not."""
         if self._added:
             self._client.retry(self._commit_on_one_connection, interval_s=RETRY_S)
             self._added.clear()
@@ -319,7 +319,7 @@ class TransactionalProducer:
         except TimedOut:
             raise
         except Unreachable as error:
-            raise ClientError(f"it is not known whether a transaction was committed: {error}") from None
+            raise CommitInterrupted(f"it is not known whether a transaction was committed: {error}") from None
 
     def _commit(self, coordinator: Connection) -> None:
         request = EndTxnRequest(

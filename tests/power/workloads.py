@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import random
 import time
+from contextlib import suppress
 from functools import partial
 from zlib import crc32
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import ClientError, check
+from millstream.broker.client.errors import CommitInterrupted, check
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.records import delete_records
 from millstream.broker.client.topics import create_topic
@@ -145,11 +146,8 @@ class Transactions(Workload):
     def _commit(self) -> None:
         """Only a killed node loses a connection here. So its request cannot arrive later, and repeating it is safe."""
         while True:
-            try:
+            with suppress(CommitInterrupted):
                 return self._producer.commit()
-            except ClientError as error:
-                if "not known whether" not in str(error):
-                    raise
 
     def check(self) -> None:
         ledger = read_partition(self.client, self.LEDGER)
