@@ -58,3 +58,12 @@ def proxied_node(directory: Path, settings: dict[str, str] | None = None) -> Ite
     node = BrokerProcess(directory, proxy_listeners(port, internal, advertised) | (settings or {}), port=port)
     with node, closing(Proxied(node.bootstrap, advertised, internal)) as proxy:
         yield proxy
+
+
+@contextmanager
+def behind_proxy(node) -> Iterator[Proxied]:
+    """Start a `ThreadNode`, and yield its proxy."""
+    internal, advertised = free_ports(2)
+    node.settings |= proxy_listeners(int(node.bootstrap.rpartition(":")[2]), internal, advertised)
+    with node, closing(Proxied(node.bootstrap, advertised, internal)) as proxy:
+        yield proxy

@@ -3,6 +3,7 @@
 import pytest
 from support.mirrors import NAME
 from support.mirrors.on_threads import TopicMirror, back_up, restore
+from support.mirrors.proxy import behind_proxy
 from support.processes.health import warnings_of
 from support.thread_node import NOW_MS, ThreadNode
 from support.waiting import wait_until
@@ -15,6 +16,7 @@ from millstream.broker.extensions.mirrors.verify.comparison import Verifier
 from millstream.broker.operations.mirror_settings import parse_settings
 from millstream.broker.wire.mirror_commands import AlterMirror, ChangeTopics, DeleteMirror, PlanMirror
 from millstream.broker.wire.requests import delete_records_request
+from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.messages.topics import DeleteRecordsResponse
 
 
@@ -211,6 +213,33 @@ def test_restored_mirror_waits_while_its_source_lacks_the_topic(there, tmp_path,
 
         wait_until(lambda: "the source does not show it" in mirror.remarks())
         assert (node.read(topic), is_healthy(node)) == ("abc", False)
+
+
+def test_restored_mirror_waits_only_until_its_topic_can_be_compared(tmp_path, topic):
+    def without_epochs(_, ask):
+        response = ask()
+        response.topics[0].partitions[0].error_code = ErrorCode.UNKNOWN_SERVER_ERROR
+        return response
+
+    source = ThreadNode(tmp_path / "source")
+    with (
+        behind_proxy(source) as proxy,
+        ThreadNode(tmp_path / "node") as node,
+        TopicMirror(proxy, node, topic) as mirror,
+    ):
+        source.create(topic, "abc")
+        mirror.follow()
+        back_up(node)
+        node.stop()
+        source.write(topic, "d")
+        proxy.changes[ApiKey.OFFSET_FOR_LEADER_EPOCH] = without_epochs
+
+        restore(node)
+
+        wait_until(lambda: "could not be compared with the source yet" in mirror.remarks())
+        assert (mirror.status().topics[0].state, node.read(topic), is_healthy(node)) == ("PAUSED", "abc", False)
+        proxy.changes.clear()
+        wait_until(lambda: node.read(topic) == "abcd" and is_healthy(node))
 
 
 def test_copy_deletes_like_its_source_and_reports_records_that_it_never_got(there, here, mirror, topic):

@@ -8,6 +8,7 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 from support.mirrors import QUICK
 from support.mirrors.on_threads import back_up, restore
+from support.mirrors.proxy import behind_proxy
 from support.thread_node import NOW_MS, ThreadNode, controller_and_brokers
 from support.waiting import wait_until
 
@@ -21,17 +22,21 @@ from millstream.broker.client.mirrors import (
     TopicStatus,
     describe_mirror,
     send_command,
+    sync_mirror,
 )
 from millstream.broker.client.topics import delete_topics
 from millstream.broker.extensions.admin.mirror_metrics import mirror_families, read_mirrors
 from millstream.broker.extensions.admin.node_metrics import health_families
+from millstream.broker.extensions.mirrors.commands import unsent
 from millstream.broker.extensions.mirrors.commands.commands import unsent_count
+from millstream.broker.extensions.mirrors.incoming.refresh import runner_of
 from millstream.broker.metadata import SentOffsets, SentOffsetsRecord, SentProgress
 from millstream.broker.metadata_log import append_as_only_voter
 from millstream.broker.operations.mirror_settings import parse_settings
 from millstream.broker.tools.cli.app import run
 from millstream.broker.wire.mirror_commands import AcceptLoss, AlterMirror, CreateMirror, DeleteMirror, SkipRecords
 from millstream.broker.wire.requests import produce_request
+from millstream.protocol import ApiKey
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
 from millstream.protocol.records import Record, build_batch
@@ -387,6 +392,62 @@ def test_other_cluster_at_the_address_gets_nothing_until_the_command_of_the_stat
     wait_until(lambda: TOPIC in centre.services.metadata.image.topics_by_name and centre.read(TOPIC) == "ABC")
     assert (describe_mirror(site.client, "up").source_cluster_id, findings(site)) == (centre.services.cluster_id, [])
     assert not send_command(site.client, AlterMirror("up", {"linger.ms": "1"}), Outcome).refusals
+
+
+def without_cluster_id(_, ask):
+    response = ask()
+    response.cluster_id = None
+    return response
+
+
+def test_target_without_a_cluster_id_gets_records_from_a_mirror_that_knows_none(site, tmp_path):
+    centre = ThreadNode(tmp_path / "proxied")
+    with behind_proxy(centre) as proxy:
+        proxy.changes[ApiKey.METADATA] = without_cluster_id
+
+        forward(site, proxy)
+
+        wait_until(lambda: centre.read(TOPIC) == "AB")
+        assert not findings(site)
+        site.stop()
+
+
+def test_cluster_without_an_id_gets_nothing_from_a_mirror_that_knows_its_target(site, tmp_path):
+    centre = ThreadNode(tmp_path / "proxied")
+    with behind_proxy(centre) as proxy:
+        forward(site, proxy)
+        site.stop()
+        proxy.changes[ApiKey.METADATA] = without_cluster_id
+
+        site.start().write(TOPIC, "C")
+
+        assert "a cluster without an id" in wait_until(lambda: describe_mirror(site.client, "up").fault)
+        assert ([each.kind for each in findings(site)], centre.read(TOPIC)) == (["mirror_failed"], "AB")
+        proxy.changes.clear()
+        wait_until(lambda: centre.read(TOPIC) == "ABC" and not findings(site))
+        site.stop()
+
+
+def test_sync_fails_only_while_no_controller_stores_the_progress(tmp_path, centre, monkeypatch):
+    controller, *brokers = controller_and_brokers(tmp_path)
+    with controller, brokers[0] as site, brokers[1]:
+        wait_until(lambda: len(site.client.brokers()) == 2)
+        name = next(name for name in "abcdefgh" if runner_of(site.services.metadata.image, name) == 3)
+        site.mirror_settings = MERGING
+        site.create(TOPIC, "AB", assignment=[[2]])
+        forward(site, centre, name)
+        assert not sync_mirror(site.client, name).refusals
+        controller.stop()
+        site.write(TOPIC, "C")
+        wait_until(lambda: [each.end_offset for each in partitions(site, name)] == [3])
+
+        with monkeypatch.context() as patch:
+            patch.setattr(unsent, "PROGRESS_WAIT_S_MAX", 0.1)
+            [refusal] = sync_mirror(site.client, name).refusals
+
+        assert "has not stored its progress" in refusal
+        controller.start()
+        wait_until(lambda: not sync_mirror(site.client, name).refusals)
 
 
 def test_quiet_mirror_repairs_a_restored_target_and_counts_what_is_gone(site, centre, kind):
