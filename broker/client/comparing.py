@@ -70,12 +70,12 @@ class Log:
         return next(self.records(offset, offset + 1), None) if self.start() <= offset < self.end() else None
 
     def epoch_at(self, offset: int) -> int:
-        """The leader epoch of the first batch that ends after this offset. 0 if the offset is deleted."""
+        """The leader epoch of the first batch that ends after this offset. -1 if that batch cannot be read."""
         data = fetch_batch(self.client, self.partition, offset)
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-            return 0
+            return -1
         check(data.error_code, None, about=str(self))
-        return read_batch_header(data.records, 0).partition_leader_epoch if data.records else 0
+        return read_batch_header(data.records, 0).partition_leader_epoch if data.records else -1
 
     def last_record(self, start: int, end: int) -> Record | None:
         """The last committed record between these offsets."""

@@ -188,6 +188,9 @@ class MergingSession(OutgoingSession):
                 self._rounds.commit_entries(Stretches(key, inherited).entries())
                 stretches = Stretches(key, known | inherited)
                 stretches.resume(log, leader_epoch, own)
+        if own is not None and own.leader_epoch >= 0:
+            # An older image of this disk can still have records that were gone when their entry was written.
+            unnoted_end_offset = max(unnoted_end_offset, stretches.incomparable_end_offset)
         if own is not None and unnoted_end_offset and (entries := stretches.assume(log, own, unnoted_end_offset)):
             self._rounds.commit_entries(entries)
         return stretches

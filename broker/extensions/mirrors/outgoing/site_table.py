@@ -6,7 +6,8 @@ It is a compacted topic at the centre, written in the same transactions as the r
     {"epoch": 3, "first": 1200, "first_crc": 27742815, "end": 1300, "last_crc": 90210, "newest_ms": 1799418764000}
 
 A *stretch* is the sent part of one leader epoch of a local partition: here, the offsets 1200 to 1299. The checksums
-are those of its first and its last record, and `newest_ms` is its highest timestamp.
+are those of its first and its last record, and `newest_ms` is its highest timestamp. An entry of
+`Stretches.assume` has -1 for each value that was no longer known.
 
 Offsets alone do not say what was sent, because a restored or cloned disk gives other records the same offsets. But a
 node begins a new leader epoch at every start. So two logs have either the same records in an epoch, one perhaps fewer,
@@ -57,6 +58,7 @@ STRETCHES_MAX = 1000
 # For how long another site with the same name is reported after its last transaction was seen.
 TWIN_S = 900.0
 ID_BYTES = 6
+UNKNOWN = -1
 
 # A local partition: its topic, the id of that topic, and its index.
 PartitionKey = tuple[str, str, int]
@@ -247,6 +249,11 @@ class Stretches:
     def topic_id(self) -> str:
         return self._key[1]
 
+    @property
+    def incomparable_end_offset(self) -> int:
+        """The end of the last stretch that has no checksum, so that no log can be compared with it. 0 without one."""
+        return max((stretch.end for stretch in self._known.values() if stretch.last_crc == UNKNOWN), default=0)
+
     def resume(self, log: Log, current_epoch: int, own: SentProgress | None) -> None:
         """Find the end of what was sent of `log`, or else its start. Raises ClientError or KafkaError.
 
@@ -262,10 +269,12 @@ class Stretches:
                 continue
             found_epoch, end = log.client.retry(partial(epoch_end, log.client, log.partition, epoch))
             offsets, ranked = range(start, max(start, end) if found_epoch == epoch else start), []
+            # A later epoch with only markers and aborted records moves `own.leader_epoch`, but sends nothing.
+            has_sent_later = own is not None and own.leader_epoch > epoch and own.copied_end_offset > offsets.stop
             for name, each in stretches.items():
                 # This log can be shorter than its own stretch only if it is a backup from within that stretch. If it
                 # has sent a later epoch since, the stretch can also be that of a clone, so only a checksum counts.
-                has_stopped_in_it = each.first < unsent_offset and (own is None or own.leader_epoch <= epoch)
+                has_stopped_in_it = each.first < unsent_offset and not has_sent_later
                 may_be_longer = epoch < current_epoch and (has_stopped_in_it or each.first in offsets)
                 evidence = _evidence(each, log, offsets, may_be_longer=may_be_longer)
                 # Of stretches that nothing confirms, the shortest passes over the fewest records.
@@ -309,9 +318,10 @@ class Stretches:
         if end <= self.copied_end_offset:
             return []
         self.next_offset, self.copied_end_offset, self.leader_epoch, self._open = end, end, -1, ""
-        last, name = log.record_at(end - 1), secrets.token_hex(ID_BYTES)
-        checksum, newest_ms = (0, 0) if last is None else (_checksum(last), last.timestamp)
-        stretch = Stretch(log.epoch_at(end - 1), end - 1, checksum, end, checksum, newest_ms, self.lost_records)
+        epoch, name = log.epoch_at(end - 1), secrets.token_hex(ID_BYTES)
+        last = None if epoch == UNKNOWN else log.record_at(end - 1)
+        checksum, newest_ms = (UNKNOWN, UNKNOWN) if last is None else (_checksum(last), last.timestamp)
+        stretch = Stretch(epoch, end - 1, checksum, end, checksum, newest_ms, self.lost_records)
         self._known[name] = stretch
         return Stretches(self._key, {name: stretch}).entries()
 

@@ -9,6 +9,7 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 from support.mirrors import QUICK
 from support.mirrors.commands import alter
+from support.mirrors.proxy import behind_proxy
 from support.thread_node import NOW_MS, ThreadNode
 from support.waiting import wait_until
 
@@ -19,8 +20,11 @@ from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.sites import list_sites, read_site
 from millstream.broker.client.topics import add_partitions, delete_topic
 from millstream.broker.extensions.backup import create_backup, restore_backup
+from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable
 from millstream.broker.extensions.mirrors.outgoing.topics import partition_counts
 from millstream.broker.tools.cli.app import run
+from millstream.protocol import ApiKey, ErrorCode
+from millstream.protocol.messages.topics import CreatableTopicResult, CreateTopicsResponse
 from millstream.protocol.partitioner import partition_of
 
 TOPIC = "readings"
@@ -145,6 +149,31 @@ def test_created_topic_gets_the_cleanup_policy_and_otherwise_the_defaults_of_the
     configs = describe_topics_configs(centre.client, [TOPIC])[TOPIC]
     assert (configs["retention.ms"].value, configs["cleanup.policy"].value) == ("604800000", "compact")
     assert (letters(centre), centre.client.partitions(TOPIC), site.status().skipped) == ("ABC", [0], [])
+
+
+def test_compacted_topic_waits_while_the_centre_refuses_its_policy_and_others_go_on(tmp_path):
+    def refuse_policies(request, ask):
+        [topic] = request.topics
+        if topic.name in (TOPIC, "prices") and topic.configs:
+            refusal = CreatableTopicResult(name=topic.name, error_code=ErrorCode.POLICY_VIOLATION)
+            return CreateTopicsResponse(topics=[refusal])
+        return ask()
+
+    centre = Site(tmp_path / "centre")
+    with behind_proxy(centre) as proxy, Site(tmp_path / "site") as site:
+        proxy.changes[ApiKey.CREATE_TOPICS] = refuse_policies
+        site.create("prices", "A", configs={"cleanup.policy": "compact"})
+        site.create(TOPIC, "B")
+
+        site.merge(proxy)
+
+        wait_until(lambda: site.findings() == [("mirror_failed", False)])
+        wait_until(lambda: partition_counts(centre.client, [TOPIC]) and letters(centre) == "B")
+        assert site.status().fault.startswith("prices-0: ") and not partition_counts(centre.client, ["prices"])
+
+        centre.create("prices")
+        site.wait_until_sent()
+        assert ([record.value for record in arrived(centre, "prices")[0]], site.findings()) == ([b"A"], [])
 
 
 def test_new_disk_and_new_topic_continue_and_are_not_taken_for_another_site(site, centre):
@@ -313,6 +342,26 @@ def test_restored_backup_repeats_nothing_when_its_first_sent_record_has_expired(
     assert letters(centre) == "ABCDEx"
 
 
+def test_restored_backup_repeats_nothing_when_its_later_epoch_has_only_aborted_records(site, centre, tmp_path):
+    site.create(TOPIC, "AB")
+    site.merge(centre)
+    site.wait_until_sent()
+    site.delete_before(TOPIC, 1)
+    create_backup(str(site.data), str(tmp_path / "backup"))
+    site.send("CD")
+    site.stop()
+    shutil.rmtree(site.data)
+    restore_backup(str(tmp_path / "backup"), str(site.data))
+    site.start().begin(TOPIC, "x")
+    site.abort(TOPIC)
+    site.wait_until_sent()
+
+    site.stop()
+    site.start().send("y")
+
+    assert letters(centre) == "ABCDy"
+
+
 def test_site_needs_only_the_acls_of_the_guide(start, site):
     settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
     centre = start("secured", settings | {"super.users": "User:ANONYMOUS"})
@@ -380,6 +429,20 @@ def test_renamed_site_continues_although_its_own_progress_is_behind(site, centre
     assert list(site.services.metadata.image.mirrors) == ["south"]
 
 
+def test_renaming_is_refused_only_if_it_drops_a_topic(site, centre, capfd):
+    site.create(TOPIC, "A")
+    site.create("alarms", "B")
+    site.merge(centre)
+    options = ["--to", centre.bootstrap, "--merge", "--set", "mirror.renamed.from=north"]
+
+    assert site.mirrors("create", "south", *options, "--topics", TOPIC) == 1
+
+    assert "north also sends alarms" in capfd.readouterr().err
+    assert list(site.services.metadata.image.mirrors) == ["north"]
+    assert not site.mirrors("create", "south", *options, "--topics", f"{TOPIC},alarms,later")
+    assert list(site.services.metadata.image.mirrors) == ["south"]
+
+
 def test_renamed_site_sends_its_records_again_to_a_centre_that_has_lost_its_former_table(site, centre):
     site.create(TOPIC, "AB")
     site.merge(centre)
@@ -422,8 +485,8 @@ def test_renamed_site_that_may_not_read_its_former_table_waits_only_where_it_had
     wait_until(lambda: centre.read("alarms") == "BC")
 
 
-@pytest.mark.parametrize("has_deleted", mostly_exhaustive([False, True]))
-def test_renamed_site_repeats_and_loses_nothing_when_its_hidden_former_table_is_removed(start, site, has_deleted):
+def centre_with_hidden_table(start, site):
+    """The site has sent AB under the name north, and is stopped. It may no longer read the table of that name."""
     settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
     centre = start("secured", settings | {"allow.everyone.if.no.acl.found": "true"})
     site.create(TOPIC, "AB")
@@ -434,6 +497,12 @@ def test_renamed_site_repeats_and_loses_nothing_when_its_hidden_former_table_is_
     allowed = ["--allow", "User:ANONYMOUS", "--topic", "mirror-site.north.internal", "--operation", "ALL"]
     for words in (allowed, acl):
         assert not run(["acls", "create", *words, "-b", centre.bootstrap])
+    return centre
+
+
+@pytest.mark.parametrize("has_deleted", mostly_exhaustive([False, True]))
+def test_renamed_site_repeats_and_loses_nothing_when_its_hidden_former_table_is_removed(start, site, has_deleted):
+    centre = centre_with_hidden_table(start, site)
     site.start().merge(centre, "south", mirror_renamed_from="north")
     if has_deleted:
         site.delete_before(TOPIC, 2)
@@ -445,6 +514,28 @@ def test_renamed_site_repeats_and_loses_nothing_when_its_hidden_former_table_is_
     site.send("C")
 
     assert (letters(centre), [each.lost_records for each in site.partitions()]) == ("ABC", [0])
+
+
+def test_image_of_a_renamed_site_repeats_nothing_that_was_deleted_before_its_table_noted_it(start, site, tmp_path):
+    """The entry has neither the epoch nor the checksum of the last sent record, which only the image still has."""
+    centre = centre_with_hidden_table(start, site)
+    centre.stop()
+    site.start().merge(centre, "south", mirror_renamed_from="north")
+    site.copy_disk(tmp_path / "image")
+    site.delete_before(TOPIC, 2)
+    centre.start()
+    site.wait_until_sent()
+    table = SiteTable("south", site.services.cluster_id, -1)
+    table.read_all(centre.client)
+    [[stretch]] = [known.values() for known in table.stretches.values()]
+    assert (stretch.end, stretch.epoch, stretch.last_crc) == (2, -1, -1)
+    delete_topic(centre.client, "mirror-site.north.internal")
+
+    site.replace_disk(tmp_path / "image")
+    site.send("C")
+    site.stop()  # before its centre, for which it would wait
+
+    assert letters(centre) == "ABC"
 
 
 def test_site_repeats_nothing_when_its_table_has_expired_before_it_was_compacted(site, centre):
