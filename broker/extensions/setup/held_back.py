@@ -45,14 +45,27 @@ class HeldBackEntries:
                 "",
                 counts,
             )
-        if mirrors := sorted({entry.mirror for entry in self._of_mirrors if _differs(entry, image)}):
-            yield Finding(
-                Kind.SETUP_HELD_BACK,
-                Severity.WARNING,
+        differing = [entry for entry in self._of_mirrors if _differs(entry, image)]
+        if mirrors := sorted({entry.mirror for entry in differing if not entry.former_name}):
+            yield self._mirror_finding(
                 f"Mirrors keep their old settings, because the set-up file changes what is fixed: {name_some(mirrors)}",
-                f"{_OR_REMOVE} Otherwise delete the mirror, and apply the file again. This command shows the reason:",
-                command=f"millstream apply {shlex.quote(self._path)} --dry-run",
+                f"{_OR_REMOVE} Otherwise delete the mirror, and apply the file again.",
             )
+        if former_names := sorted({entry.former_name for entry in differing if entry.former_name}):
+            yield self._mirror_finding(
+                f"Mirrors keep their old names and settings, because they cannot be renamed: {name_some(former_names)}",
+                "Change only the name in the set-up file, apply it, and then make the other changes. Do not delete "
+                "the mirror, because a new one would send its records again.",
+            )
+
+    def _mirror_finding(self, problem: str, advice: str) -> Finding:
+        return Finding(
+            Kind.SETUP_HELD_BACK,
+            Severity.WARNING,
+            problem,
+            f"{advice} This command shows the reason:",
+            command=f"millstream apply {shlex.quote(self._path)} --dry-run",
+        )
 
     def _still_waits(self, entry: HeldBack, image: MetadataImage) -> bool:
         """False once the topic has the value or is deleted, or `apply` has applied another value."""

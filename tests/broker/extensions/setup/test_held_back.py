@@ -98,13 +98,16 @@ def test_site_starts_under_its_former_name_and_fails_health_while_a_renaming_dro
 ):
     def start_with(name, keys):
         restart(node, file, f"mirrors: {{{name}: {{to: '{centre.bootstrap}', merge: true, {keys}}}}}")
-        return [*node.services.metadata.image.mirrors], "Mirrors keep their old settings" in health(node, capfd)[1]
+        text = " ".join(health(node, capfd)[1].split())
+        assert "Otherwise delete the mirror" not in text
+        return [*node.services.metadata.image.mirrors], "cannot be renamed: north" in text
 
     node.create("alarms")
     with ThreadNode(tmp_path / "centre") as centre:
         assert start_with("north", "topics: [customers, alarms]") == (["north"], False)
         assert start_with("south", keys) == (["north"], True)
         assert start_with("south", "topics: [customers, alarms]") == (["south"], False)
+        assert start_with("south", "topics: customers") == (["south"], False)
 
 
 def test_health_fails_only_while_the_file_changes_what_a_mirror_cannot_change(tmp_path, node, file, capfd):
