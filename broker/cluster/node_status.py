@@ -16,7 +16,8 @@ Ticks and the controller's answers go in. One state comes out, with what to repo
 
 Safety goes by the clock, because the controller does not wait for a paused node. Blame goes by ticks: a busy node gives
 nothing up, and accuses neither its disk nor other nodes. But a pause of half a session counts in full towards the
-node's own session and leases. It counts only `GRACE_TICKS` later, because all nodes may have paused.
+node's own session and leases. It counts only `GRACE_TICKS` later, because all nodes may have paused. Nor does it count
+while a follower is receiving a long response: that follower can renew its lease only when the response is complete.
 
 A node whose disk hangs or is full cannot store changes to the metadata:
 
@@ -79,6 +80,8 @@ class Observation:
     is_overtaken: bool = False
     # Whether the metadata log waits for disk space.
     lacks_space: bool = False
+    # The time of the oldest lease among the followers that are receiving records.
+    receiving_since_s: float = math.inf
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,10 +159,10 @@ class NodeStatus:
 
     def _count_missed_ticks(self) -> None:
         ticks_s = self._ticks_s
-        woke = len(ticks_s) - 1 - GRACE_TICKS
-        if self._is_pause(ticks_s[woke - 1], ticks_s[woke]):
-            for index in range(woke):
-                ticks_s[index] = ticks_s[woke] - (woke - index) * self._tick_ms / 1000
+        for woke in range(1, len(ticks_s) - GRACE_TICKS):
+            if self._is_pause(ticks_s[woke - 1], ticks_s[woke]) and ticks_s[woke] <= self._seen.receiving_since_s:
+                for index in range(woke):
+                    ticks_s[index] = ticks_s[woke] - (woke - index) * self._tick_ms / 1000
 
     def _is_pause(self, from_s: float, to_s: float) -> bool:
         return self._session_s / 2 <= to_s - from_s < math.inf
@@ -262,7 +265,8 @@ class NodeStatus:
         is_unconfirmed = self.state is Status.UNCONFIRMED or now_s - self.answered_s >= self._session_s
         if not (is_unconfirmed and self._seen.has_successors):
             return False
-        return any(self._is_pause(*gap) for gap in pairwise([*self._ticks_s, now_s][-2 - GRACE_TICKS :]))
+        # A pause that has been counted leaves no gap between the ticks.
+        return any(self._is_pause(*gap) for gap in pairwise([*self._ticks_s, now_s]))
 
     @property
     def must_refuse_writes(self) -> bool:

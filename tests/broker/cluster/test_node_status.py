@@ -103,6 +103,29 @@ def test_pause_does_not_extend_the_session(node):
     assert node.status.leases_since_s > 1 and not node.status.is_waking(node.now_s)
 
 
+def test_pause_counts_only_when_no_follower_is_receiving_a_response_from_before_it(node):
+    node.run(1)
+    node.now_s += 60
+
+    node.run(2, answers=False, receiving_since_s=1)
+    assert node.status.is_waking(node.now_s)
+    node.run(TICK_S, answers=False, receiving_since_s=61.25)
+
+    assert node.transcript == ["61.25 UNCONFIRMED", "63.25 ISOLATED"]
+    assert node.status.leases_since_s > 1 and not node.status.is_waking(node.now_s)
+
+
+def test_endless_response_delays_the_end_of_old_leases_by_at_most_a_session_without_offsets(node):
+    node.run(1)
+    node.now_s += 60
+
+    for _ in range(17):
+        node.run(TICK_S, answers=False, receiving_since_s=1)
+        assert node.status.is_waking(node.now_s)
+
+    assert node.status.is_isolated and node.status.leases_since_s > 1
+
+
 def test_node_whose_ticks_are_only_late_is_not_isolated_sooner(node):
     for _ in range(16):
         node.now_s += 1

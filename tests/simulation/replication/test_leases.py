@@ -16,6 +16,7 @@ from millstream.protocol.messages.transactions import InitProducerIdRequest
 from millstream.protocol.records import Record, build_batch
 from simulation.clients import Connection
 from simulation.clients.connection import Disconnected
+from simulation.faults.scarce_resources import NarrowLink
 from simulation.machines.cluster import CLIENT_PORT, CONTROLLER_PORT
 from simulation.replication.test_cluster_scenarios import TOPIC, cluster_with_topic, controller_of, leader_of
 from simulation.replication.test_transaction_scenarios import (
@@ -193,6 +194,47 @@ def test_leader_that_wakes_up_before_the_others_resigns_only_after_a_session_and
     cluster.world.run_until(lambda: leader.leads("three", 0), within_s=0.3)
     assert produce(cluster, leader, topic="three") is ErrorCode.NONE
     assert leader.image.partition("three", 0) == before
+
+
+def pause_during_a_long_response(cluster):
+    """Pause a leader and the controller for a session. Returns the leader and the follower that runs.
+
+    That follower needs two more seconds for its response. Topic "idle" has no records."""
+    controller = controller_of(cluster)
+    leader, follower = others(cluster, controller)
+    for topic in ("busy", "idle"):
+        create_topic(cluster, topic, [leader.node_id, follower.node_id, controller.node_id])
+    cluster.world.run_for(1)
+    link = NarrowLink(cluster.world, 50_000)
+    cluster.world.network.narrow_links = {(leader.machine.name, follower.machine.name): link}
+    assert produce(cluster, leader, acks=1, topic="busy", value=bytes(300_000)) is ErrorCode.NONE
+    cluster.world.run_for(0.1)
+    leader.pause()
+    controller.pause()
+    cluster.world.run_for(SESSION_S)
+    return leader, follower
+
+
+def test_leader_that_wakes_up_does_not_resign_while_a_follower_receives_a_long_response(cluster):
+    """From seed 5 of scarcity. The follower's requests are no lease yet, because its last whole response is old."""
+    leader, follower = pause_during_a_long_response(cluster)
+    for source, target in permutations((leader, follower)):
+        cluster.world.network.close_port(source.machine.name, target.machine.name, CONTROLLER_PORT)
+    role = leader.table.find("idle", 0).leading
+
+    leader.resume()
+    cluster.world.run_for(2 * SESSION_S)
+
+    assert leader.table.find("idle", 0).leading is role
+
+
+def test_leader_that_wakes_up_cut_off_resigns_although_requests_of_a_follower_have_waited_for_it(cluster):
+    leader, follower = pause_during_a_long_response(cluster)
+    cluster.world.network.cut(leader.machine.name, follower.machine.name)
+
+    leader.resume()
+
+    cluster.world.run_until(lambda: not leader.leads("idle", 0), within_s=1.3)
 
 
 @pytest.mark.parametrize(("others_run", "pause_s", "expected"), [(True, 1, 1), (True, 0.25, 3), (False, 1, 6)])
