@@ -38,6 +38,9 @@ CONFIGS = {"orders": {}, "archive": TIERED, "jobs": TIERED}
 PROCEDURE_S = 300
 # How long the operator waits for uploaded records after `recover`. The store loses every tenth request.
 SEARCH_S = 60
+# The further wait for a partition that is known to have uploads. Its search needs about 2 s for each segment, and
+# starts again after the node has moved the end of a missing or short log.
+LONG_SEARCH_S = 300
 
 
 @dataclass
@@ -219,8 +222,7 @@ class Model:
         records = self._records
         for topic in filter(CONFIGS.get, CONFIGS):
             site.run(f"configs alter topic {topic}" + "".join(f" --set {key}={text}" for key, text in SIZES.items()))
-        with suppress(SimulationStuck):
-            site.world.poll_until(self._has_searched, within_s=SEARCH_S, what="the search", every_s=1)
+        self._wait_for_search()
         for partition, keys in records.keys.items():
             end_offset = site.leader(partition).table.find(*partition).log.log_end_offset
             _require(end_offset >= records.on_disk[node.node_id, partition], f"{partition} has lost local records")
@@ -256,10 +258,22 @@ class Model:
         self.site.start(*self.site.nodes)
         self.site.settle()
 
+    def _wait_for_search(self):
+        """The caller checks the result. A partition may have no uploads to find, so a timeout is no failure."""
+        for is_over, within_s in ((self._has_searched, SEARCH_S), (self._has_found_known_uploads, LONG_SEARCH_S)):
+            with suppress(SimulationStuck):
+                self.site.world.poll_until(is_over, within_s=within_s, what="the search", every_s=1)
+
     def _has_searched(self):
         [node] = self.site.nodes
         replicas = {each: node.table.find(*each) for each in REPLICAS if CONFIGS[each[0]] and self._records.keys[each]}
         return all(each.whole.remote.segments for each in replicas.values())
+
+    def _has_found_known_uploads(self):
+        """A partition that health names counts as found."""
+        [node] = self.site.nodes
+        uploaded = filter(self._records.uploaded.get, REPLICAS)
+        return all(node.table.find(*each).whole.remote.segments or self._is_named(each) for each in uploaded)
 
     def _restore_alone(self, node):
         self.site.remove(node, DATA_DIRECTORY)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from simulation.procedures.model import Model
+from simulation.procedures.model import PROCEDURE_S, SEARCH_S, Model
 
 pytestmark = pytest.mark.exhaustive
 
@@ -33,3 +33,16 @@ def test_random_sequence_keeps_one_history(site, seed):
 def test_queue_waits_for_a_long_search_while_that_finds_segments(site):
     """The store loses requests, so this search outlasts the limit for one that finds nothing."""
     Model(site, nodes=1).perform("write", "work", *["write"] * 12, "upload", "recover", "work")
+
+
+def test_missing_partition_gets_its_uploads_back_when_the_search_is_long(site):
+    """Node 1 has no replica of archive-0, which stays empty until the search has read every segment."""
+    model = Model(site, nodes=3)
+    model.perform("write", "write", "write", "upload")
+    refused = site.world.object_store.refused
+    refused.add("head")
+    site.world.after(PROCEDURE_S + SEARCH_S + 10, refused.clear)
+
+    model.perform("recover_first_node")
+
+    assert 0 in site.read(("archive", 0))
