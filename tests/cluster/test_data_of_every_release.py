@@ -40,7 +40,7 @@ def values_of(bootstrap, topic):
     return [each.value() for each in read_partition(bootstrap, topic, isolation_level="read_committed")]
 
 
-def fill(bootstrap, commit, source):
+def fill(bootstrap, commit, former, source):
     """Store data of each kind that the release has. Returns the committed values by topic."""
     create_topic(bootstrap, "orders")
     deliver(producer(bootstrap), "orders", [{"value": value} for value in VALUES])
@@ -66,7 +66,10 @@ def fill(bootstrap, commit, source):
         return stored
     create_topic(source.bootstrap, "far")
     deliver(producer(source.bootstrap), "far", [{"value": b"copied"}])
-    assert succeeds("mirrors", "create", "main", "--from", source.bootstrap, "--topics", "far", "-b", bootstrap)
+    # Today's command sends private requests only to a node that names its release, which the first releases do not.
+    mirror = ["main", "--from", source.bootstrap, "--topics", "far", "-b", bootstrap]
+    created = run_former(former, "mirrors", "create", *mirror)
+    assert created.returncode == 0, created.stderr
     wait_until(lambda: values_of(bootstrap, "far") == [b"copied"])
     return stored | {"far": [b"copied"]}
 
@@ -98,7 +101,7 @@ def test_data_opens_whole_after_all_nodes_were_killed_and_upgraded(tmp_path, sta
     for node in cluster.nodes.values():
         node.source = former
     with cluster:  # ends with kill -9
-        stored = fill(cluster.bootstrap, commit, source)
+        stored = fill(cluster.bootstrap, commit, former, source)
         if has_backup := count == 1 and commit != FIRST:
             data = cluster.nodes[1].data_directory
             run_former(former, "backup", str(tmp_path / "backup"), "--data", str(data)).check_returncode()

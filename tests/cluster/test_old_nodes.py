@@ -6,6 +6,7 @@ import pytest
 from support.processes.cluster_process import ClusterProcess
 from support.processes.confluent import deliver, producer, read_partition
 from support.processes.former_version import commit_of, former_version
+from support.processes.node_logs import node_logs
 from support.processes.raw_client import RawClient
 from support.waiting import wait_until
 
@@ -55,6 +56,8 @@ def test_upgraded_node_names_the_old_nodes_and_joins_when_they_are_upgraded(clus
 def test_forgotten_node_is_refused_until_it_is_upgraded(cluster, is_voter):
     first, second, forgotten = cluster.nodes.values()
     if not is_voter:
+        # It can fetch the raised metadata.version before its registration is refused.
+        node_logs.expect("but this version of the program supports")
         forgotten.settings |= {"process.roles": "broker", "listeners": f"PLAINTEXT://{forgotten.bootstrap}"}
         for node in cluster.nodes.values():
             node.settings["controller.quorum.voters"] = node.settings["controller.quorum.voters"].rpartition(",")[0]
