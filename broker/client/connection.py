@@ -325,7 +325,9 @@ def _encrypted(connected: socket.socket, context: ssl.SSLContext, address: Addre
         raise TimedOut(f"the broker at {_text(address)} did not respond in time") from None
     except OSError as error:
         reason = getattr(error, "verify_message", None) or getattr(error, "reason", None) or str(error)
-        is_answer = isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError | ssl.SSLSyscallError)
+        # Debian 12's Python 3.11.2 reports a connection that was cut as SSLZeroReturnError.
+        is_cut = isinstance(error, ssl.SSLEOFError | ssl.SSLSyscallError | ssl.SSLZeroReturnError)
+        is_answer = isinstance(error, ssl.SSLError) and not is_cut
         raise (HandshakeRefused if is_answer else HandshakeCut)(
             f"no encrypted connection to {_text(address)} ({reason}); check security.protocol and "
             "ssl.truststore.location"
