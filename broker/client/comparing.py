@@ -70,7 +70,7 @@ class Log:
         return next(self.records(offset, offset + 1), None) if self.start() <= offset < self.end() else None
 
     def epoch_at(self, offset: int) -> int:
-        """The leader epoch of the first batch that ends after this offset. -1 if that batch cannot be read."""
+        """The leader epoch of the first batch that ends after this offset. -1 if the log has no such batch."""
         data = fetch_batch(self.client, self.partition, offset)
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             return -1

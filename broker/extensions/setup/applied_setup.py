@@ -159,7 +159,7 @@ class AppliedSetup:
         needed = {schemas[key[1]].name for key in self._changed if key[0] == "schema" and key[1] in schemas}
         needed |= {f"{name}-{side}" for name, topic in topics.items() if topic.records for side in ("key", "value")}
         added = needed
-        while added:  # one pass is not enough: a subject's latest version can follow what refers to an earlier one
+        while added:  # a needed subject brings all its versions, and each can refer to further subjects
             referred = (key for each in schemas.values() if each.name in added for key in each.references.values())
             added = {schemas[key].name for key in referred if key in schemas} - needed
             needed |= added

@@ -236,7 +236,7 @@ def test_older_image_of_the_disk_continues_without_a_command(site, centre, tmp_p
 
 
 def test_newer_records_are_sent_when_the_first_of_their_epoch_is_gone(site, centre, tmp_path):
-    """The site has deleted the record whose checksum the centre has noted, as a compaction can do."""
+    """The centre knows the checksum of a record that the site has deleted since. Compaction can cause this, too."""
     site.create(TOPIC, "A")
     site.copy_disk(tmp_path / "image")
     site.write(TOPIC, "BCDEF")
