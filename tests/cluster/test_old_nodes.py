@@ -16,6 +16,7 @@ from millstream.protocol.messages.metadata import MetadataRequest
 pytestmark = [pytest.mark.exhaustive, pytest.mark.parametrize("release", ["0.12.0", "0.8.0", "0.5.0"])]
 
 REFUSAL = r"node {} runs a release before 0.13.0, but .* Stop all nodes of older releases, upgrade them"
+UNKNOWN_LEVEL = "but this version of the program supports"
 
 
 @pytest.fixture
@@ -56,11 +57,16 @@ def test_upgraded_node_names_the_old_nodes_and_joins_when_they_are_upgraded(clus
 def test_forgotten_node_is_refused_until_it_is_upgraded(cluster, is_voter):
     first, second, forgotten = cluster.nodes.values()
     if not is_voter:
-        # It can fetch the raised metadata.version before its registration is refused.
-        node_logs.expect("but this version of the program supports")
+        node_logs.expect(UNKNOWN_LEVEL)
         forgotten.settings |= {"process.roles": "broker", "listeners": f"PLAINTEXT://{forgotten.bootstrap}"}
         for node in cluster.nodes.values():
             node.settings["controller.quorum.voters"] = node.settings["controller.quorum.voters"].rpartition(",")[0]
+
+    def is_refused():
+        if not is_voter and UNKNOWN_LEVEL in forgotten.log_text():
+            return True  # it fetched the raised metadata.version, and stopped before it could register
+        return re.search(REFUSAL.format(3), first.log_text() + second.log_text())
+
     with cluster:
         assert run(["topics", "create", "orders", "-b", cluster.bootstrap]) == 0
         deliver(producer(cluster.bootstrap), "orders", [{"value": b"old"}])
@@ -72,7 +78,7 @@ def test_forgotten_node_is_refused_until_it_is_upgraded(cluster, is_voter):
 
         forgotten.begin()
 
-        wait_until(lambda: re.search(REFUSAL.format(3), first.log_text() + second.log_text()))
+        wait_until(is_refused)
         wait_until(lambda: brokers_of(second) == {1, 2})
         deliver(producer(second.bootstrap), "orders", [{"value": b"new"}])
         first.restart()
