@@ -284,6 +284,9 @@ class Stretches:
                 sent_end, self.leader_epoch, self.lost_records = end, epoch, stretches[name].lost
                 # The stretch of a clone must not be extended.
                 is_own = len(stretches) == 1 and stretches[name].first < unsent_offset
+                if evidence is Evidence.DELETED:
+                    # A new or restored centre can lack this log's stretch, and have that of a clone.
+                    is_own = is_own and own is not None and own.copied_end_offset == stretches[name].end
                 self._open = name if evidence is Evidence.LAST_RECORD or is_own else ""
         if own is not None and sent_end < own.copied_end_offset <= start and self._has_reached(own):
             # Nothing is left to compare with a stretch that went on after this disk's image or backup was made.

@@ -102,6 +102,12 @@ def letters(centre):
     return "".join(record.value.decode() for records in arrived(centre) for record in records)
 
 
+def stretches_of(site, centre):
+    table = SiteTable(site.name, site.services.cluster_id, -1)
+    table.read_all(centre.client)
+    return [stretch for known in table.stretches.values() for stretch in known.values()]
+
+
 def listed(centre, capfd, *options):
     capfd.readouterr()
     assert not centre.mirrors("list", *options)
@@ -319,6 +325,48 @@ def test_clone_without_its_first_record_does_not_take_a_longer_stretch_for_its_o
 
 
 @pytest.mark.exhaustive
+def test_site_that_has_deleted_its_records_does_not_extend_the_stretch_of_its_clone(start, site, centre, tmp_path):
+    """The restored centre has only the clone's stretch of an epoch, and the site has nothing to compare it with."""
+    site.create(TOPIC)
+    site.merge(centre)
+    site.wait_until_sent()
+    site.copy_disk(tmp_path / "clone" / "data")
+    clone = start("clone")
+    clone.name = site.name
+    clone.send("ab")
+    centre.stop()
+    clone.write(TOPIC, "cdef")
+    clone.stop()
+    shutil.copytree(centre.data, tmp_path / "backup")
+    centre.start()
+    site.send("XYZ")
+    site.delete_before(TOPIC, 3)
+
+    centre.replace_disk(tmp_path / "backup")
+    site.send("!")
+    site.stop()
+    clone.start().wait_until_sent()
+
+    assert (letters(centre), [each.lost_records for each in clone.partitions()]) == ("ab!cdef", [0])
+
+
+@pytest.mark.exhaustive
+def test_site_that_has_deleted_its_records_extends_its_own_stretch_after_an_outage(site, centre):
+    site.create(TOPIC, "AB")
+    site.merge(centre)
+    site.wait_until_sent()
+    centre.stop()
+    site.delete_before(TOPIC, 2)
+    site.write(TOPIC, "C")
+    wait_until(lambda: site.status().problem)
+
+    centre.start()
+    site.wait_until_sent()
+
+    assert [(stretch.first, stretch.end) for stretch in stretches_of(site, centre)] == [(0, 3)]
+
+
+@pytest.mark.exhaustive
 def test_restored_backup_repeats_nothing_when_its_first_sent_record_has_expired(site, centre, tmp_path):
     site.create(TOPIC, "AB")
     site.merge(centre)
@@ -525,15 +573,49 @@ def test_image_of_a_renamed_site_repeats_nothing_that_was_deleted_before_its_tab
     site.delete_before(TOPIC, 2)
     centre.start()
     site.wait_until_sent()
-    table = SiteTable("south", site.services.cluster_id, -1)
-    table.read_all(centre.client)
-    [[stretch]] = [known.values() for known in table.stretches.values()]
+    [stretch] = stretches_of(site, centre)
     assert (stretch.end, stretch.epoch, stretch.last_crc) == (2, -1, -1)
     delete_topic(centre.client, "mirror-site.north.internal")
 
     site.replace_disk(tmp_path / "image")
     site.send("C")
     site.stop()  # before its centre, for which it would wait
+
+    assert letters(centre) == "ABC"
+
+
+@pytest.mark.exhaustive
+def test_renamed_image_from_before_a_new_centre_repeats_nothing_there(site, centre, tmp_path):
+    """The image does not know that the site has since sent to the new centre, under the former name."""
+    site.create(TOPIC, "AB")
+    site.merge(centre)
+    site.wait_until_sent()
+    site.copy_disk(tmp_path / "image")
+    centre.replace_disk()
+    accepted = centre.services.cluster_id
+    assert not site.mirrors("alter", "north", "--set", f"mirror.target.cluster.id={accepted}")
+    wait_until(lambda: centre.services.metadata.image.topic(TOPIC) and letters(centre) == "AB")
+    centre.stop()
+    site.replace_disk(tmp_path / "image")
+
+    site.merge(centre, "south", mirror_renamed_from="north", mirror_target_cluster_id=accepted)
+    centre.start()
+    site.send("C")
+
+    assert letters(centre) == "ABC"
+
+
+@pytest.mark.exhaustive
+def test_renamed_site_sends_all_its_records_to_a_new_centre_that_hides_the_former_name(start, site):
+    centre = centre_with_hidden_table(start, site)
+    site.start().merge(centre, "south", mirror_renamed_from="north")
+    site.wait_until_sent()
+    centre.replace_disk()
+    acl = ["--allow", "User:other", "--operation", "READ", "--topic", "mirror-site.north.internal"]
+    assert not run(["acls", "create", *acl, "-b", centre.bootstrap])
+
+    assert not site.mirrors("alter", "south", "--set", f"mirror.target.cluster.id={centre.services.cluster_id}")
+    site.send("C")
 
     assert letters(centre) == "ABC"
 
