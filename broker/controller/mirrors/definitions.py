@@ -38,7 +38,7 @@ def set_mirror(image: MetadataImage, change: SetMirror) -> list[MetadataRecord]:
         for key, sent in image.sent_offsets.get(change.name, {}).items():
             # A new target is not owed the records that the former one got.
             changed = replace(sent, progress=replace(sent.progress, first_offset=-1))
-            if known.source_cluster_id:
+            if known.source_cluster_id and change.source_cluster_id:
                 # It has records of a former name only if its table of that name says so.
                 changed = replace(changed, renamed_end_offset=0)
             if changed != sent:

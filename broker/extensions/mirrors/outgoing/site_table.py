@@ -225,8 +225,9 @@ class Evidence(IntEnum):
     NONE = 0  # it has other records
     UNCONTRADICTED = 1  # its first and its last record are no longer here
     DELETED = 2  # all its offsets are deleted here, so no record is passed over because of it
-    FIRST_RECORD = 3
-    LAST_RECORD = 4
+    OWN_END = 3  # it is uncontradicted, and ends exactly where this cluster knows to have sent
+    FIRST_RECORD = 4
+    LAST_RECORD = 5
 
 
 class Stretches:
@@ -261,6 +262,7 @@ class Stretches:
         start, sent_end = log.start(), -1
         # As far as this cluster knows, it has sent nothing from this offset on.
         unsent_offset = math.inf if own is None else own.copied_end_offset if own.lost_records else own.offset
+        copied_end_offset = 0 if own is None else own.copied_end_offset
         by_epoch: dict[int, dict[str, Stretch]] = {}
         for name, stretch in sorted(self._known.items(), key=lambda each: -each[1].end):
             by_epoch.setdefault(stretch.epoch, {})[name] = stretch
@@ -277,6 +279,8 @@ class Stretches:
                 has_stopped_in_it = each.first < unsent_offset and not has_sent_later
                 may_be_longer = epoch < current_epoch and (has_stopped_in_it or each.first in offsets)
                 evidence = _evidence(each, log, offsets, may_be_longer=may_be_longer)
+                if evidence is Evidence.UNCONTRADICTED and each.end == copied_end_offset:
+                    evidence = Evidence.OWN_END
                 # Of stretches that nothing confirms, the shortest passes over the fewest records.
                 ranked.append((evidence, -each.end if evidence is Evidence.UNCONTRADICTED else each.end, name))
             evidence, _, name = max(ranked)
@@ -284,9 +288,8 @@ class Stretches:
                 sent_end, self.leader_epoch, self.lost_records = end, epoch, stretches[name].lost
                 # The stretch of a clone must not be extended.
                 is_own = len(stretches) == 1 and stretches[name].first < unsent_offset
-                if evidence is Evidence.DELETED:
-                    # A new or restored centre can lack this log's stretch, and have that of a clone.
-                    is_own = is_own and own is not None and own.copied_end_offset == stretches[name].end
+                if evidence is Evidence.DELETED and stretches[name].end < copied_end_offset:
+                    is_own = False  # the centre has lost records, perhaps with the whole stretch of this log
                 self._open = name if evidence is Evidence.LAST_RECORD or is_own else ""
         if own is not None and sent_end < own.copied_end_offset <= start and self._has_reached(own):
             # Nothing is left to compare with a stretch that went on after this disk's image or backup was made.

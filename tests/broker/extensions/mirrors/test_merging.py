@@ -20,8 +20,9 @@ from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.sites import list_sites, read_site
 from millstream.broker.client.topics import add_partitions, delete_topic
 from millstream.broker.extensions.backup import create_backup, restore_backup
-from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable
+from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable, Stretch, Stretches
 from millstream.broker.extensions.mirrors.outgoing.topics import partition_counts
+from millstream.broker.metadata import SentProgress
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.messages.topics import CreatableTopicResult, CreateTopicsResponse
@@ -366,6 +367,22 @@ def test_site_that_has_deleted_its_records_extends_its_own_stretch_after_an_outa
     assert [(stretch.first, stretch.end) for stretch in stretches_of(site, centre)] == [(0, 3)]
 
 
+def test_stretch_without_its_first_and_last_record_beats_a_deleted_one_only_if_the_site_has_sent_it(site):
+    """The aborted record is as absent as a compacted one."""
+    site.create(TOPIC, "ABC")
+    site.begin(TOPIC, "D")
+    site.abort(TOPIC)
+    site.delete_before(TOPIC, 2)
+    known = {"deleted": Stretch(0, 0, 0, 1, 0, NOW_MS), "later": Stretch(0, 1, 0, 4, 0, NOW_MS)}
+
+    def resumes_at(sent_end_offset):
+        stretches = Stretches((TOPIC, "id", 0), known)
+        stretches.resume(Log(site.client, (TOPIC, 0)), 0, SentProgress(sent_end_offset, 0, sent_end_offset))
+        return stretches.next_offset
+
+    assert (resumes_at(4), resumes_at(1)) == (4, 1)
+
+
 @pytest.mark.exhaustive
 def test_restored_backup_repeats_nothing_when_its_first_sent_record_has_expired(site, centre, tmp_path):
     site.create(TOPIC, "AB")
@@ -603,6 +620,31 @@ def test_renamed_image_from_before_a_new_centre_repeats_nothing_there(site, cent
     site.send("C")
 
     assert letters(centre) == "ABC"
+
+
+@pytest.mark.exhaustive
+def test_renamed_clone_does_not_take_the_records_of_its_original_at_a_new_centre(start, site, centre, tmp_path):
+    """Both have other records in one leader epoch, and the clone has none that it could compare."""
+    site.create(TOPIC)
+    site.merge(centre)
+    site.wait_until_sent()
+    site.copy_disk(tmp_path / "clone" / "data")
+    site.send("ABCDEF")
+    clone = start("clone")
+    clone.merge(centre, "south", mirror_renamed_from="north")
+    clone.send("x")
+    clone.delete_before(TOPIC, 1)
+    centre.replace_disk()
+    clone.write(TOPIC, "yz")
+    clone.stop()
+    accepted = f"mirror.target.cluster.id={centre.services.cluster_id}"
+    assert not site.mirrors("alter", "north", "--set", accepted)
+    site.wait_until_sent()
+
+    assert not clone.start().mirrors("alter", "south", "--set", accepted)
+    clone.wait_until_sent()
+
+    assert letters(centre) == "ABCDEFyz"
 
 
 @pytest.mark.exhaustive
