@@ -19,8 +19,8 @@ from millstream.broker.extensions.mirrors.sync.registries import (
     require_registry_choice,
 )
 from millstream.broker.handler_support import Services
-from millstream.broker.metadata import MetadataImage, Mirror
-from millstream.broker.operations.mirror_settings import NO_REGISTRY, RENAMED_FROM, MirrorSettings
+from millstream.broker.metadata import Mirror
+from millstream.broker.operations.mirror_settings import NO_REGISTRY, MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError
 
 logger = logging.getLogger(__name__)
@@ -67,17 +67,8 @@ async def adopt_cluster(
     current = services.metadata.image.mirrors.get(mirror.name)
     if current is None or (current.settings, current.source_cluster_id) != (mirror.settings, mirror.source_cluster_id):
         return
-    texts = dict(mirror.settings)
     if former_id := mirror.source_cluster_id:
-        if _has_sent_since_renaming(services.metadata.image, mirror.name):
-            texts.pop(RENAMED_FROM, None)  # what the new target has under those names is from other copies of the disk
         logger.warning(
             "the target of the mirror %s is now cluster %s, instead of %s", mirror.name, cluster_id, former_id
         )
-    await change(SetMirror(mirror.name, cluster_id, texts, is_new=False))
-
-
-def _has_sent_since_renaming(image: MetadataImage, name: str) -> bool:
-    """If not, this can be an older image of a disk that has already sent to the new target under a former name."""
-    partitions = image.sent_offsets.get(name, {}).values()
-    return any(sent.progress.copied_end_offset > sent.renamed_end_offset for sent in partitions)
+    await change(SetMirror(mirror.name, cluster_id, dict(mirror.settings), is_new=False))

@@ -44,7 +44,7 @@ from millstream.broker.extensions.mirrors.outgoing.rounds import (
 )
 from millstream.broker.extensions.mirrors.outgoing.sent_topics import require_only_sender
 from millstream.broker.extensions.mirrors.outgoing.session import TABLE_CONFIGS, OutgoingSession, is_led
-from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable, Stretches
+from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable, Stretches, confirmed
 from millstream.broker.extensions.mirrors.outgoing.table_topic import ensure_table
 from millstream.broker.extensions.mirrors.outgoing.topics import create_merged_topic, partition_counts
 from millstream.broker.extensions.mirrors.sync.remarks import Skip
@@ -164,8 +164,10 @@ class MergingSession(OutgoingSession):
         key, log = (topic.name, uuid_text(topic.topic_id), index), Log(self._own, (topic.name, index))
         own, stored = self._progress.of((topic.topic_id, index)), self._progress.stored((topic.topic_id, index))
         known, leader_epoch = self._site.stretches.get(key, {}), topic.partitions[index].leader_epoch
+        last_sent = self._former.get((topic.name, index))
+        previous = last_sent.offsets if last_sent is not None and isinstance(last_sent.offsets, Stretches) else None
         stretches = Stretches(key, known)
-        stretches.resume(log, leader_epoch, own)
+        stretches.resume(log, leader_epoch, own, previous)
         # Up to this offset, the table may lack entries although the centre has the records.
         unnoted_end_offset = log.end() if self._site.has_expired and not stretches.copied_end_offset else 0
         renamed_end_offset = 0 if stored is None else stored.renamed_end_offset
@@ -179,6 +181,9 @@ class MergingSession(OutgoingSession):
                 for name, stretch in former.stretches(key).items()
                 if name not in known or known[name].end < stretch.end
             }
+            if not renamed_end_offset:
+                # This log has sent nothing to this centre under a former name, but another copy of its disk may have.
+                inherited = confirmed(inherited, log)
             if former.hidden and (own is None or max(own.offset, log.start()) < renamed_end_offset):
                 raise former.refusal()
             if not former.is_complete:
@@ -187,7 +192,7 @@ class MergingSession(OutgoingSession):
                 # The own table gets the entries, so that the former one is not needed again.
                 self._rounds.commit_entries(Stretches(key, inherited).entries())
                 stretches = Stretches(key, known | inherited)
-                stretches.resume(log, leader_epoch, own)
+                stretches.resume(log, leader_epoch, own, previous)
         if own is not None and own.leader_epoch >= 0:
             # An older image of this disk can still have records that were gone when their entry was written.
             unnoted_end_offset = max(unnoted_end_offset, stretches.incomparable_end_offset)

@@ -225,9 +225,8 @@ class Evidence(IntEnum):
     NONE = 0  # it has other records
     UNCONTRADICTED = 1  # its first and its last record are no longer here
     DELETED = 2  # all its offsets are deleted here, so no record is passed over because of it
-    OWN_END = 3  # it is uncontradicted, and ends exactly where this cluster knows to have sent
-    FIRST_RECORD = 4
-    LAST_RECORD = 5
+    FIRST_RECORD = 3
+    LAST_RECORD = 4
 
 
 class Stretches:
@@ -255,14 +254,13 @@ class Stretches:
         """The end of the last stretch that has no checksum, so that no log can be compared with it. 0 without one."""
         return max((stretch.end for stretch in self._known.values() if stretch.last_crc == UNKNOWN), default=0)
 
-    def resume(self, log: Log, current_epoch: int, own: SentProgress | None) -> None:
+    def resume(self, log: Log, current_epoch: int, own: SentProgress | None, previous: Stretches | None) -> None:
         """Find the end of what was sent of `log`, or else its start. Raises ClientError or KafkaError.
 
-        `own` is the progress that this cluster knows of."""
+        `own` is the progress that this cluster knows of, and `previous` that of this run's last connection."""
         start, sent_end = log.start(), -1
         # As far as this cluster knows, it has sent nothing from this offset on.
         unsent_offset = math.inf if own is None else own.copied_end_offset if own.lost_records else own.offset
-        copied_end_offset = 0 if own is None else own.copied_end_offset
         by_epoch: dict[int, dict[str, Stretch]] = {}
         for name, stretch in sorted(self._known.items(), key=lambda each: -each[1].end):
             by_epoch.setdefault(stretch.epoch, {})[name] = stretch
@@ -279,8 +277,6 @@ class Stretches:
                 has_stopped_in_it = each.first < unsent_offset and not has_sent_later
                 may_be_longer = epoch < current_epoch and (has_stopped_in_it or each.first in offsets)
                 evidence = _evidence(each, log, offsets, may_be_longer=may_be_longer)
-                if evidence is Evidence.UNCONTRADICTED and each.end == copied_end_offset:
-                    evidence = Evidence.OWN_END
                 # Of stretches that nothing confirms, the shortest passes over the fewest records.
                 ranked.append((evidence, -each.end if evidence is Evidence.UNCONTRADICTED else each.end, name))
             evidence, _, name = max(ranked)
@@ -288,8 +284,9 @@ class Stretches:
                 sent_end, self.leader_epoch, self.lost_records = end, epoch, stretches[name].lost
                 # The stretch of a clone must not be extended.
                 is_own = len(stretches) == 1 and stretches[name].first < unsent_offset
-                if evidence is Evidence.DELETED and stretches[name].end < copied_end_offset:
-                    is_own = False  # the centre has lost records, perhaps with the whole stretch of this log
+                if evidence is Evidence.DELETED and own is not None and stretches[name].end < own.copied_end_offset:
+                    # The centre has lost records, perhaps the whole stretch of this log.
+                    is_own = previous is not None and previous._open == name
                 self._open = name if evidence is Evidence.LAST_RECORD or is_own else ""
         if own is not None and sent_end < own.copied_end_offset <= start and self._has_reached(own):
             # Nothing is left to compare with a stretch that went on after this disk's image or backup was made.
@@ -359,6 +356,18 @@ class Stretches:
             (msgspec.json.encode(Key(*self._key, name)), None if each is None else msgspec.json.encode(each))
             for name, each in changed.items()
         ]
+
+
+def confirmed(stretches: Mapping[str, Stretch], log: Log) -> dict[str, Stretch]:
+    """The stretches whose last record is in `log`. None of them, if they do not reach back to the start of `log`.
+
+    Raises ClientError or KafkaError."""
+    offsets, found = range(log.start(), log.end()), {}
+    for name, stretch in stretches.items():
+        last = log.record_at(stretch.end - 1) if stretch.end - 1 in offsets else None
+        if last is not None and _checksum(last) == stretch.last_crc:
+            found[name] = stretch
+    return found if any(stretch.first <= offsets.start for stretch in found.values()) else {}
 
 
 def _evidence(stretch: Stretch, log: Log, offsets: range, *, may_be_longer: bool) -> Evidence:

@@ -20,9 +20,8 @@ from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.sites import list_sites, read_site
 from millstream.broker.client.topics import add_partitions, delete_topic
 from millstream.broker.extensions.backup import create_backup, restore_backup
-from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable, Stretch, Stretches
+from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable
 from millstream.broker.extensions.mirrors.outgoing.topics import partition_counts
-from millstream.broker.metadata import SentProgress
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.messages.topics import CreatableTopicResult, CreateTopicsResponse
@@ -352,35 +351,18 @@ def test_site_that_has_deleted_its_records_does_not_extend_the_stretch_of_its_cl
 
 
 @pytest.mark.exhaustive
-def test_site_that_has_deleted_its_records_extends_its_own_stretch_after_an_outage(site, centre):
-    site.create(TOPIC, "AB")
+def test_site_that_has_deleted_its_records_extends_its_own_stretch_at_a_restored_centre(site, centre, tmp_path):
+    site.create(TOPIC, "A")
     site.merge(centre)
     site.wait_until_sent()
-    centre.stop()
+    centre.copy_disk(tmp_path / "backup")
+    site.send("B")
     site.delete_before(TOPIC, 2)
-    site.write(TOPIC, "C")
-    wait_until(lambda: site.status().problem)
 
-    centre.start()
-    site.wait_until_sent()
+    centre.replace_disk(tmp_path / "backup")
+    site.send("C")
 
     assert [(stretch.first, stretch.end) for stretch in stretches_of(site, centre)] == [(0, 3)]
-
-
-def test_stretch_without_its_first_and_last_record_beats_a_deleted_one_only_if_the_site_has_sent_it(site):
-    """The aborted record is as absent as a compacted one."""
-    site.create(TOPIC, "ABC")
-    site.begin(TOPIC, "D")
-    site.abort(TOPIC)
-    site.delete_before(TOPIC, 2)
-    known = {"deleted": Stretch(0, 0, 0, 1, 0, NOW_MS), "later": Stretch(0, 1, 0, 4, 0, NOW_MS)}
-
-    def resumes_at(sent_end_offset):
-        stretches = Stretches((TOPIC, "id", 0), known)
-        stretches.resume(Log(site.client, (TOPIC, 0)), 0, SentProgress(sent_end_offset, 0, sent_end_offset))
-        return stretches.next_offset
-
-    assert (resumes_at(4), resumes_at(1)) == (4, 1)
 
 
 @pytest.mark.exhaustive
@@ -623,7 +605,10 @@ def test_renamed_image_from_before_a_new_centre_repeats_nothing_there(site, cent
 
 
 @pytest.mark.exhaustive
-def test_renamed_clone_does_not_take_the_records_of_its_original_at_a_new_centre(start, site, centre, tmp_path):
+@pytest.mark.parametrize("before, after", [("x", ""), ("", "x")])
+def test_renamed_clone_does_not_take_the_records_of_its_original_at_a_new_centre(
+    start, site, centre, tmp_path, before, after
+):
     """Both have other records in one leader epoch, and the clone has none that it could compare."""
     site.create(TOPIC)
     site.merge(centre)
@@ -631,8 +616,9 @@ def test_renamed_clone_does_not_take_the_records_of_its_original_at_a_new_centre
     site.copy_disk(tmp_path / "clone" / "data")
     site.send("ABCDEF")
     clone = start("clone")
+    clone.write(TOPIC, before)
     clone.merge(centre, "south", mirror_renamed_from="north")
-    clone.send("x")
+    clone.send(after)
     clone.delete_before(TOPIC, 1)
     centre.replace_disk()
     clone.write(TOPIC, "yz")
@@ -645,6 +631,27 @@ def test_renamed_clone_does_not_take_the_records_of_its_original_at_a_new_centre
     clone.wait_until_sent()
 
     assert letters(centre) == "ABCDEFyz"
+
+
+@pytest.mark.exhaustive
+def test_renamed_clone_sends_a_new_centre_the_records_that_its_original_has_deleted(start, site, centre, tmp_path):
+    site.create(TOPIC, "AB")
+    site.merge(centre)
+    site.wait_until_sent()
+    site.copy_disk(tmp_path / "clone" / "data")
+    clone = start("clone")
+    clone.merge(centre, "south", mirror_renamed_from="north")
+    clone.wait_until_sent()
+    site.delete_before(TOPIC, 1)
+    centre.replace_disk()
+    accepted = f"mirror.target.cluster.id={centre.services.cluster_id}"
+
+    for each in (site, clone):
+        assert not each.mirrors("alter", each.name, "--set", accepted)
+        each.wait_until_sent()
+
+    [records] = arrived(centre)
+    assert [record.value for record in records if record.headers[0][1] == b"south"] == [b"A", b"B"]
 
 
 @pytest.mark.exhaustive
