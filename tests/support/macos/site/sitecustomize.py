@@ -58,6 +58,8 @@ for module, names in json.loads(os.environ["MACOS_MISSING_NAMES"]).items():
     for each in (importlib.import_module(module), *((posix,) if module == "os" else ())):
         for name in names:
             vars(each).pop(name, None)
+if hasattr(os, "process_cpu_count"):  # that of Linux calls sched_getaffinity
+    os.process_cpu_count = os.cpu_count
 # urllib.request asks it for the proxies of the system settings.
 proxies = sys.modules["_scproxy"] = ModuleType("_scproxy")
 proxies._get_proxy_settings, proxies._get_proxies = dict, dict
