@@ -12,7 +12,7 @@ A change for a larger group never makes a smaller one less even. So each change 
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict, deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Iterator
 
 from millstream.broker.text.topic_names import is_internal
@@ -48,19 +48,37 @@ class _Counts:
 
     def __init__(self, replicas: Replicas, nodes: Collection[int], counted: slice, change: Change) -> None:
         self._replicas, self._nodes, self._counted, self._change = replicas, sorted(nodes), counted, change
-        self._counts: dict[Group, Counter[int]] = defaultdict(Counter)
+        self._counts: dict[Group, dict[int, int]] = defaultdict(lambda: defaultdict(int))
+        # The partitions of each topic, and the next smaller groups of each other group.
         self._members: dict[Group, list[TopicPartition]] = defaultdict(list)
-        self._parts: dict[Group, list[Group]] = defaultdict(list)
-        self._groups_of: dict[TopicPartition, list[Group]] = {}
-        for partition, own in sorted(replicas.items()):
-            topic = (is_internal(partition[0]), len(own[counted]), partition[0])
-            self._groups_of[partition] = _with_larger_ones(topic)
-            for group in self._groups_of[partition]:
-                if group and not self._members[group]:
-                    self._parts[group[:-1]].append(group)
-                self._members[group].append(partition)
-                self._counts[group].update(own[counted])
-        self.groups = sorted(self._members, key=len, reverse=True)
+        self._parts: dict[Group, list[Group]] = {}
+        for partition in sorted(replicas):
+            topic = self._topic_of(partition)
+            self._members[topic].append(partition)
+            for node in replicas[partition][counted]:
+                self._counts[topic][node] += 1
+        # A topic with one partition cannot be uneven.
+        self.groups = [topic for topic, members in self._members.items() if len(members) > 1]
+        groups = list(self._members)
+        while groups and groups != [()]:
+            groups = self._add_larger_groups(groups)
+            self.groups += groups
+
+    def _topic_of(self, partition: TopicPartition) -> Group:
+        return is_internal(partition[0]), len(self._replicas[partition][self._counted]), partition[0]
+
+    def _add_larger_groups(self, parts: list[Group]) -> list[Group]:
+        """Add up the counts of `parts` in the next larger groups, and return those."""
+        larger: dict[Group, list[Group]] = defaultdict(list)
+        for part in parts:
+            larger[part[:-1]].append(part)
+        for group, own_parts in larger.items():
+            counts = self._counts[group]
+            for part in own_parts:
+                for node, count in self._counts[part].items():
+                    counts[node] += count
+        self._parts.update(larger)
+        return list(larger)
 
     def even_out(self, group: Group) -> bool:
         """Make all changes from one node directly to another. Returns whether there were any."""
@@ -148,9 +166,11 @@ class _Counts:
         return counts[node] - sum(counts[other] for other in self._nodes) / len(self._nodes)
 
     def _set(self, partition: TopicPartition, changed: list[int]) -> None:
-        for group in self._groups_of[partition]:
-            self._counts[group].subtract(self._replicas[partition][self._counted])
-            self._counts[group].update(changed[self._counted])
+        for group in _with_larger_ones(self._topic_of(partition)):
+            for node in self._replicas[partition][self._counted]:
+                self._counts[group][node] -= 1
+            for node in changed[self._counted]:
+                self._counts[group][node] += 1
         self._replicas[partition] = changed
 
 

@@ -124,7 +124,8 @@ class Placement:
         balance_replicas(movable, self._racks, self._replaced)
         balance_leaders(movable, self._racks)
         for key, replicas in movable.items():
-            self._set(key, replicas)
+            if replicas != self._after[key]:
+                self._set(key, replicas)
 
     def _replaced(self, replicas: list[int], source: int, target: int) -> list[int] | None:
         """The replicas with `target` in place of `source`.
