@@ -142,7 +142,6 @@ class SentOffsets(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tr
     # Records before this offset are skipped if the target refuses them.
     skipped_end_offset: int = 0
     # The end of the partition when the mirror was last renamed. Earlier records may have been sent under a former name.
-    # A new target resets it.
     renamed_end_offset: int = 0
 
 

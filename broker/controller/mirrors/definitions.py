@@ -35,14 +35,11 @@ def set_mirror(image: MetadataImage, change: SetMirror) -> list[MetadataRecord]:
         MirrorRecord(change.name, change.source_cluster_id, change.settings, sorted(topics), sorted(topic_ids))
     ]
     if known is not None and known.source_cluster_id != change.source_cluster_id:
+        # A new target is not owed the records that the former one got.
         for key, sent in image.sent_offsets.get(change.name, {}).items():
-            # A new target is not owed the records that the former one got.
-            changed = replace(sent, progress=replace(sent.progress, first_offset=-1))
-            if known.source_cluster_id and change.source_cluster_id:
-                # It has records of a former name only if its table of that name says so.
-                changed = replace(changed, renamed_end_offset=0)
-            if changed != sent:
-                records.append(SentOffsetsRecord(change.name, *key, changed))
+            if sent.progress.first_offset >= 0:
+                progress = replace(sent.progress, first_offset=-1)
+                records.append(SentOffsetsRecord(change.name, *key, replace(sent, progress=progress)))
     return records
 
 

@@ -20,7 +20,7 @@ from millstream.broker.extensions.mirrors.sync.registries import (
 )
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import Mirror
-from millstream.broker.operations.mirror_settings import NO_REGISTRY, MirrorSettings
+from millstream.broker.operations.mirror_settings import NO_REGISTRY, RENAMED_FROM, MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError
 
 logger = logging.getLogger(__name__)
@@ -67,8 +67,11 @@ async def adopt_cluster(
     current = services.metadata.image.mirrors.get(mirror.name)
     if current is None or (current.settings, current.source_cluster_id) != (mirror.settings, mirror.source_cluster_id):
         return
+    texts = dict(mirror.settings)
     if former_id := mirror.source_cluster_id:
+        # What the new target has under those names is from another copy of the disk, and can hide unsent records.
+        texts.pop(RENAMED_FROM, None)
         logger.warning(
             "the target of the mirror %s is now cluster %s, instead of %s", mirror.name, cluster_id, former_id
         )
-    await change(SetMirror(mirror.name, cluster_id, dict(mirror.settings), is_new=False))
+    await change(SetMirror(mirror.name, cluster_id, texts, is_new=False))

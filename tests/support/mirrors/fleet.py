@@ -289,6 +289,8 @@ class Fleet(ExitStack):
         for site in self.sites:
             site.imaged_disk = None
             self.kill(site)
+            # An image from before this moment would repeat its records under another name, as the manual says.
+            wait_until(lambda site=site: site.status().source_cluster_id == self._accepted_id, self._story())
 
     # --- the rules ---
 

@@ -44,7 +44,7 @@ from millstream.broker.extensions.mirrors.outgoing.rounds import (
 )
 from millstream.broker.extensions.mirrors.outgoing.sent_topics import require_only_sender
 from millstream.broker.extensions.mirrors.outgoing.session import TABLE_CONFIGS, OutgoingSession, is_led
-from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable, Stretches, confirmed
+from millstream.broker.extensions.mirrors.outgoing.site_table import SiteTable, Stretches
 from millstream.broker.extensions.mirrors.outgoing.table_topic import ensure_table
 from millstream.broker.extensions.mirrors.outgoing.topics import create_merged_topic, partition_counts
 from millstream.broker.extensions.mirrors.sync.remarks import Skip
@@ -181,9 +181,6 @@ class MergingSession(OutgoingSession):
                 for name, stretch in former.stretches(key).items()
                 if name not in known or known[name].end < stretch.end
             }
-            if not renamed_end_offset:
-                # This log has sent nothing to this centre under a former name, but another copy of its disk may have.
-                inherited = confirmed(inherited, log)
             if former.hidden and (own is None or max(own.offset, log.start()) < renamed_end_offset):
                 raise former.refusal()
             if not former.is_complete:

@@ -358,18 +358,6 @@ class Stretches:
         ]
 
 
-def confirmed(stretches: Mapping[str, Stretch], log: Log) -> dict[str, Stretch]:
-    """The stretches whose last record is in `log`. None of them, if they do not reach back to the start of `log`.
-
-    Raises ClientError or KafkaError."""
-    offsets, found = range(log.start(), log.end()), {}
-    for name, stretch in stretches.items():
-        last = log.record_at(stretch.end - 1) if stretch.end - 1 in offsets else None
-        if last is not None and _checksum(last) == stretch.last_crc:
-            found[name] = stretch
-    return found if any(stretch.first <= offsets.start for stretch in found.values()) else {}
-
-
 def _evidence(stretch: Stretch, log: Log, offsets: range, *, may_be_longer: bool) -> Evidence:
     """Compare a stretch with the local log, which has `offsets` in the stretch's epoch."""
     if stretch.end <= offsets.start:

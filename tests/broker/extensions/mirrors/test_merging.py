@@ -584,27 +584,6 @@ def test_image_of_a_renamed_site_repeats_nothing_that_was_deleted_before_its_tab
 
 
 @pytest.mark.exhaustive
-def test_renamed_image_from_before_a_new_centre_repeats_nothing_there(site, centre, tmp_path):
-    """The image does not know that the site has since sent to the new centre, under the former name."""
-    site.create(TOPIC, "AB")
-    site.merge(centre)
-    site.wait_until_sent()
-    site.copy_disk(tmp_path / "image")
-    centre.replace_disk()
-    accepted = centre.services.cluster_id
-    assert not site.mirrors("alter", "north", "--set", f"mirror.target.cluster.id={accepted}")
-    wait_until(lambda: centre.services.metadata.image.topic(TOPIC) and letters(centre) == "AB")
-    centre.stop()
-    site.replace_disk(tmp_path / "image")
-
-    site.merge(centre, "south", mirror_renamed_from="north", mirror_target_cluster_id=accepted)
-    centre.start()
-    site.send("C")
-
-    assert letters(centre) == "ABC"
-
-
-@pytest.mark.exhaustive
 @pytest.mark.parametrize("before, after", [("x", ""), ("", "x")])
 def test_renamed_clone_does_not_take_the_records_of_its_original_at_a_new_centre(
     start, site, centre, tmp_path, before, after
