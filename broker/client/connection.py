@@ -133,8 +133,10 @@ class Connection:
 
     @property
     def is_usable(self) -> bool:
-        """False if the next response may belong to another request: after an interruption, or in a forked process."""
-        return not self._is_in_request and self._pid in (None, os.getpid())
+        """False if it was closed, or if the next response may belong to another request.
+
+        That is so after an interruption, and in a forked process."""
+        return self._socket.fileno() >= 0 and not self._is_in_request and self._pid in (None, os.getpid())
 
     @property
     def awaits_response(self) -> bool:
@@ -273,7 +275,7 @@ class Connection:
     @contextmanager
     def _request(self) -> Iterator[None]:
         if not self.is_usable:
-            raise Unreachable(f"the connection to {self.address} was lost (an earlier request did not end)")
+            raise Unreachable(f"the connection to {self.address} was closed, or an earlier request did not end")
         self._is_in_request = True
         with _lost(self.address):
             yield
