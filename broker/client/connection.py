@@ -83,6 +83,7 @@ class Connection:
     _host = ""
     # True from the start of a request to the end of its response. It stays so if any exception comes in between.
     _is_in_request = False
+    _is_closed = False
     # The process that owns the socket, if there is one.
     _pid: int | None = None
     # Reads the response to a request of `start`, until that has happened.
@@ -136,7 +137,7 @@ class Connection:
         """False if it was closed, or if the next response may belong to another request.
 
         That is so after an interruption, and in a forked process."""
-        return self._socket.fileno() >= 0 and not self._is_in_request and self._pid in (None, os.getpid())
+        return not self._is_closed and not self._is_in_request and self._pid in (None, os.getpid())
 
     @property
     def awaits_response(self) -> bool:
@@ -226,6 +227,7 @@ class Connection:
             socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
 
     def close(self) -> None:
+        self._is_closed = True
         self._socket.close()
 
     def _request_versions(self) -> ApiVersionsResponse:
