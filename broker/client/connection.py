@@ -134,9 +134,9 @@ class Connection:
 
     @property
     def is_usable(self) -> bool:
-        """False if it was closed, or if the next response may belong to another request.
+        """False if the connection was closed, or if the next response may belong to another request.
 
-        That is so after an interruption, and in a forked process."""
+        Responses can get mixed up after an interrupted request, and in a forked process."""
         return not self._is_closed and not self._is_in_request and self._pid in (None, os.getpid())
 
     @property

@@ -49,7 +49,7 @@ class _Counts:
     def __init__(self, replicas: Replicas, nodes: Collection[int], counted: slice, change: Change) -> None:
         self._replicas, self._nodes, self._counted, self._change = replicas, sorted(nodes), counted, change
         self._counts: dict[Group, dict[int, int]] = defaultdict(lambda: defaultdict(int))
-        # The partitions of each topic, and the next smaller groups of each other group.
+        # `_members` has the partitions of each topic, and `_parts` the subgroups of each larger group.
         self._members: dict[Group, list[TopicPartition]] = defaultdict(list)
         self._parts: dict[Group, list[Group]] = {}
         for partition in sorted(replicas):

@@ -69,7 +69,8 @@ async def adopt_cluster(
         return
     texts = dict(mirror.settings)
     if former_id := mirror.source_cluster_id:
-        # What the new target has under those names is from another copy of the disk, and can hide unsent records.
+        # Only another copy of this disk can have sent to the new target under a former name.
+        # Trusting the progress of that copy could skip records that this one has never sent.
         texts.pop(RENAMED_FROM, None)
         logger.warning(
             "the target of the mirror %s is now cluster %s, instead of %s", mirror.name, cluster_id, former_id

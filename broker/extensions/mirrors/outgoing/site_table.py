@@ -285,7 +285,7 @@ class Stretches:
                 # The stretch of a clone must not be extended.
                 is_own = len(stretches) == 1 and stretches[name].first < unsent_offset
                 if evidence is Evidence.DELETED and own is not None and stretches[name].end < own.copied_end_offset:
-                    # The centre has lost records, perhaps the whole stretch of this log.
+                    # The centre has lost records of this site, so the only stretch that is left can be a clone's.
                     is_own = previous is not None and previous._open == name
                 self._open = name if evidence is Evidence.LAST_RECORD or is_own else ""
         if own is not None and sent_end < own.copied_end_offset <= start and self._has_reached(own):
