@@ -46,6 +46,11 @@ class _Verdict(TypedDict):
 
 class _Config(TypedDict):
     compatibilityLevel: NotRequired[str | None]
+    alias: NotRequired[str | None]
+
+
+class _Mode(TypedDict):
+    mode: NotRequired[str | None]
 
 
 _FORMS: dict[str, Any] = {
@@ -55,6 +60,7 @@ _FORMS: dict[str, Any] = {
     r"GET /schemas/(ids|guids)/[^/]+": _Schema,
     r"GET /schemas/guids/[^/]+/ids": list[_Id],
     r"GET /config(/[^/]+)?": _Config,
+    r"GET /mode/[^/]+": _Mode,
     r"POST /subjects/[^/]+": _Found,
     r"POST /subjects/[^/]+/versions": _Registered,
     r"POST /compatibility/.+": _Verdict,

@@ -18,6 +18,7 @@ from millstream.broker.client.users import Credential, alter_user, describe_user
 from millstream.broker.metadata.features import finalized
 from millstream.broker.operations.plan import Consent
 from millstream.broker.operations.voters import plan_addition
+from millstream.broker.tools.cli.app import run
 from millstream.broker.wire.mirror_commands import CreateMirror
 from support.failed_jobs import fail_jobs
 from support.processes.ports import free_ports
@@ -138,6 +139,18 @@ def with_copy(node, name):
     with_source(node, name)
     with_mirror(node, name)
     wait_until(lambda: [(each.state, each.end_offset) for each in mirrored(node, name)] == [("MIRRORING", 1)])
+
+
+def with_copy_elsewhere(node, name):
+    """The other cluster has taken over a topic of `node`."""
+    node.create(name, "a")
+    copy = ["mirrors", "create", name, "--from", node.bootstrap, "--topics", name, "--once", "--schema-registry", ""]
+    assert not run([*copy, "-b", node.other.bootstrap])
+
+
+def with_uncopied_record(node, name):
+    with_copy_elsewhere(node, name)
+    node.write(name, "x")
 
 
 def with_refused_record(node, name):
@@ -402,6 +415,13 @@ CASES = {
         NONE,
         "",
         "mirrors create NAME --from OTHER --topics NAME --schema-registry ''",
+    ),
+    "MirrorChange that creates over other records": Case(
+        with_uncopied_record,
+        lambda node, name: name in image(node).mirrors,
+        QUESTION,
+        "NAME-0 loses the offsets 1 to 1",
+        "mirrors create NAME --from OTHER --topics NAME --schema-registry '' --existing",
     ),
     "MirrorChange that alters": Case(
         with_copy,

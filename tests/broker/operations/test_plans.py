@@ -11,7 +11,17 @@ import sys
 from contextlib import closing, nullcontext
 
 import pytest
-from support.plan_cases import ACCEPTANCE, CASES, NONE, mirrored, registry, with_copy, with_group, with_mirror
+from support.plan_cases import (
+    ACCEPTANCE,
+    CASES,
+    NONE,
+    mirrored,
+    registry,
+    with_copy,
+    with_copy_elsewhere,
+    with_group,
+    with_mirror,
+)
 from support.processes.console_client import CHANGED, ConsoleClient
 from support.processes.ports import free_ports
 from support.thread_node import ThreadNode
@@ -173,6 +183,14 @@ def test_change_of_an_outgoing_mirror_and_its_dry_run_are_refused_alike(node, to
     assert refusal in command(f"mirrors {words} {option}", code=1)
 
 
+def test_mirror_into_an_existing_topic_asks_nothing_if_no_record_is_lost(node, topic, command):
+    with_copy_elsewhere(node, topic)
+
+    said = command("mirrors create NAME --from OTHER --topics NAME --schema-registry '' --existing", typed="no\n")
+
+    assert "Copying 1 topic" in said
+
+
 def test_dry_run_of_an_alteration_is_refused_like_the_change(node, topic, command):
     with_copy(node, topic)
 
@@ -198,6 +216,34 @@ def test_incompatible_schema_is_refused_unless_the_subject_has_it(node, topic, c
     assert "nothing was created" in command(f"schemas create NAME {tmp_path}/string.avsc {option}", code=1)
     assert "was changed" in command(f"schemas create NAME {tmp_path}/int.avsc {option}")
     assert registry(node).get(f"/subjects/{topic}/versions") == [1, 2]
+
+
+@pytest.mark.parametrize("option", ["", "--dry-run"])
+@pytest.mark.parametrize(
+    ("mode", "creation_code", "deletion_code"),
+    [("READWRITE", 0, 0), ("READONLY", 1, 1), ("READONLY_OVERRIDE", 1, 1), ("IMPORT", 1, 0)],
+)
+def test_mode_refuses_a_change_of_schemas_and_its_dry_run_alike(
+    node, topic, command, tmp_path, option, mode, creation_code, deletion_code
+):
+    for kind in ("int", "long"):
+        (tmp_path / f"{kind}.avsc").write_text(f'"{kind}"')
+    command(f"schemas create NAME {tmp_path}/int.avsc")
+    registry(node).ask("PUT", f"/mode/{topic}?force=true", {"mode": mode})
+
+    command(f"schemas create NAME {tmp_path}/int.avsc {option}")
+    command(f"schemas create NAME {tmp_path}/long.avsc {option}", code=creation_code)
+    command(f"schemas delete NAME {option}", code=deletion_code)
+
+
+@pytest.mark.parametrize("option", ["", "--dry-run"])
+@pytest.mark.parametrize(("read_only", "code"), [("NAME", 1), ("NAME-alias", 0)])
+def test_alias_has_the_mode_of_its_subject(node, topic, command, filled, tmp_path, option, read_only, code):
+    (tmp_path / "int.avsc").write_text('"int"')
+    registry(node).ask("PUT", f"/config/{topic}-alias", {"alias": topic})
+    registry(node).ask("PUT", f"/mode/{filled(read_only)}", {"mode": "READONLY"})
+
+    command(f"schemas create NAME-alias {tmp_path}/int.avsc {option}", code=code)
 
 
 def test_outgoing_mirror_is_not_changed_while_no_node_reports_on_it():

@@ -15,7 +15,7 @@ from millstream.broker.client.errors import ClientError, InvalidArgument
 from millstream.broker.client.registry import LEVELS, RegistryClient, RegistryRefused, quoted
 from millstream.broker.client.schema_checks import Conflict, find_conflict, level_of
 from millstream.broker.client.schema_files import SCHEMA_TYPES, SchemaRequest, schema_request
-from millstream.broker.schemas.subjects import GLOBAL_CONTEXT, split
+from millstream.broker.schemas.subjects import GLOBAL_CONTEXT, qualified, split
 from millstream.broker.text.files import read_text_file
 from millstream.broker.tools.cli.options import (
     DEFAULT_BOOTSTRAP,
@@ -164,6 +164,8 @@ def create(
     if dry_run:
         # The registry accepts a version that the subject has, also if that is not compatible with the latest one.
         if not before or registry.ask("POST", f"/subjects/{_quoted(subject)}", request) is None:
+            if (mode := _mode_of(registry, subject)) not in (None, "READWRITE"):
+                raise ClientError(f"{subject} is in the mode {mode}, so the registry would refuse the schema")
             _require_compatible(registry, subject, request)
         show_dry_run(plan, as_json=as_json)
         return
@@ -186,6 +188,18 @@ def _require_compatible(registry: RegistryClient, subject: str, request: SchemaR
     if (conflict := find_conflict(registry, subject, request)) is not None:
         sentences = _sentences(registry, subject, request, conflict)
         raise ClientError(" ".join(["nothing was created.", *sentences])) from None
+
+
+def _mode_of(registry: RegistryClient, subject: str) -> str | None:
+    """The mode that applies to a subject. Returns None if the registry has no modes, or hides them from the user."""
+    try:
+        # A change goes to the subject that an alias points to, but a request for a mode does not.
+        if alias := (registry.get(f"/config/{_quoted(subject)}") or {}).get("alias"):
+            subject = qualified(alias, subject)
+        found: dict[str, str] = registry.get(f"/mode/{_quoted(subject)}?defaultToGlobal=true") or {}
+    except RegistryRefused:
+        return None
+    return found.get("mode")
 
 
 @app.command("check")
@@ -297,6 +311,8 @@ def delete(
     if dry_run:
         if plan.versions == []:
             raise _not_found(registry, subject, version)
+        if (mode := _mode_of(registry, subject)) in ("READONLY", "READONLY_OVERRIDE"):
+            raise ClientError(f"{subject} is in the mode {mode}, so the registry would refuse the deletion")
         show_dry_run(plan, as_json=as_json)
         return
     obtain_consent(plan, yes=yes)
