@@ -34,7 +34,7 @@ from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
 from millstream.protocol.records import Record, build_batch
 from support.mirrors import QUICK, connected
-from support.mirrors.proxy import Proxied, proxy_listeners
+from support.mirrors.proxy import Proxied, proxy_listeners, without_rounds
 from support.processes.broker_process import BrokerProcess
 from support.processes.ports import free_ports
 from support.thread_node import NOW_MS
@@ -60,7 +60,7 @@ class Link(Proxied):
         # Requests that are under way, each with the number of writes that overtake it.
         self.late = []
         if not has_rounds:
-            self.changes[ApiKey.API_VERSIONS] = _without_rounds
+            self.changes[ApiKey.API_VERSIONS] = without_rounds
 
     def on_request(self, connection, request):
         if self.is_down:
@@ -101,12 +101,6 @@ class Link(Proxied):
         with suppress(OSError), socket.create_connection(("127.0.0.1", self._node_port), DEADLINE_S) as centre:
             centre.sendall(len(request).to_bytes(4) + request)
             centre.recv(1)
-
-
-def _without_rounds(_, ask):
-    response = ask()
-    response.api_keys = [api for api in response.api_keys if api.api_key != PrivateApiKey.WRITE_ROUND]
-    return response
 
 
 class Disk:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from millstream.protocol import ApiKey, decode, encode
+from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.headers import decode_request_header, decode_response_header, response_header
 from millstream.protocol.messages import REQUESTS, RESPONSES
 from support.processes.broker_process import BrokerProcess
@@ -41,6 +42,13 @@ class Proxied(Proxy):
             return decode(RESPONSES[api], version, answer[decode_response_header(answer, api, version)[1] :])
 
         connection.respond(response_header(api, version, header.correlation_id) + encode(change(request, ask), version))
+
+
+def without_rounds(_: Any, ask: Callable[[], Any]) -> Any:
+    """The change of ApiVersions with which a site sends transactions, as it does to any other Kafka cluster."""
+    response = ask()
+    response.api_keys = [api for api in response.api_keys if api.api_key != PrivateApiKey.WRITE_ROUND]
+    return response
 
 
 def proxy_listeners(port: int, internal: int, advertised: int) -> dict[str, str]:

@@ -242,6 +242,15 @@ class MergingRounds(Rounds):
             raise
         self._site.committed(records, self._target)
 
+    def _require_table(self, written: Written) -> None:
+        """A restored centre accepts a transaction if it knows the producer's epoch, but none of its batches.
+
+        The entries would then claim the lost records, so the table's offset is checked before the commit. A round that
+        runs at the centre has no offset yet. It has its own epoch, which an older backup does not know."""
+        super()._require_table(written)
+        if not self.runs_at_centre and self._table_partition in written.offsets:
+            self._require_whole_table(written.offsets[self._table_partition])
+
     def _batch_bytes_max(self, one: TopicPartition, sent: SentPartition) -> int:
         bytes_max = super()._batch_bytes_max(one, sent)
         return min(bytes_max, RETRY_BYTES_MAX) if one in self._refusals else bytes_max

@@ -240,9 +240,7 @@ class Rounds:
         A mirror without new records would not notice a restore of its target, and let the only copy expire here."""
         table = self._table_partition
         end = end_offsets(self._target, [table])[table]
-        if end < self.table_end_offset:
-            logger.warning("the target of the mirror %s has lost records, and gets those that are left", self._name)
-            raise MustReconnect
+        self._require_whole_table(end)
         self.table_end_offset = end
         if isinstance(self._producer, RoundProducer) or self._shows_table is False:
             return
@@ -275,6 +273,11 @@ class Rounds:
                 record.offset += written.offsets[table]
                 self.table_end_offset = max(self.table_end_offset, record.offset + 1)
         return [record for batch, _ in writes for record in batch.records]
+
+    def _require_whole_table(self, end_offset: int) -> None:
+        if end_offset < self.table_end_offset:
+            logger.warning("the target of the mirror %s has lost records, and gets those that are left", self._name)
+            raise MustReconnect
 
     def _require_table(self, written: Written) -> None:
         if error := written.refused.get(self._table_partition):

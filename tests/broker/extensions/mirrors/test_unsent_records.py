@@ -3,12 +3,13 @@
 import re
 import shlex
 import shutil
+import threading
 
 import pytest
 from support.exhaustive import mostly_exhaustive
 from support.mirrors import QUICK
 from support.mirrors.on_threads import back_up, restore
-from support.mirrors.proxy import behind_proxy
+from support.mirrors.proxy import behind_proxy, without_rounds
 from support.thread_node import NOW_MS, ThreadNode, controller_and_brokers
 from support.waiting import wait_until
 
@@ -24,6 +25,7 @@ from millstream.broker.client.mirrors import (
     send_command,
     sync_mirror,
 )
+from millstream.broker.client.sites import read_site
 from millstream.broker.client.topics import delete_topics
 from millstream.broker.extensions.admin.mirror_metrics import mirror_families, read_mirrors
 from millstream.broker.extensions.admin.node_metrics import health_families
@@ -461,6 +463,37 @@ def test_quiet_mirror_repairs_a_restored_target_and_counts_what_is_gone(site, ce
 
     wait_until(lambda: centre.read(TOPIC) == "ABDE")
     wait_until(lambda: numbers(site) == [(0, 1)])
+
+
+def test_site_leaves_no_gap_at_a_centre_that_is_restored_to_the_start_of_the_same_producer(site, tmp_path):
+    """That centre knows the producer's epoch and none of its sequence numbers, so it accepts the next transaction."""
+    centre, image, has_begun = ThreadNode(tmp_path / "restored"), tmp_path / "image", threading.Event()
+
+    def interrupt(request, ask):
+        has_begun.set()
+        raise ConnectionResetError
+
+    with behind_proxy(centre) as proxy:
+        proxy.changes = {ApiKey.API_VERSIONS: without_rounds, ApiKey.ADD_PARTITIONS_TO_TXN: interrupt}
+        centre.create(TOPIC)
+        site.create(TOPIC, "AB")
+        settings = {"bootstrap.servers": proxy.bootstrap, "mirror.metadata.refresh.interval.ms": str(DAY_MS)}
+        send_command(site.client, CreateMirror("up", MERGING | settings), Outcome)
+        wait_until(has_begun.is_set)
+        centre.stop()
+        shutil.copytree(centre.data, image)
+        centre.start()
+        del proxy.changes[ApiKey.ADD_PARTITIONS_TO_TXN]
+        wait_until(lambda: centre.read(TOPIC) == "AB" and read_site(centre.client, "up").report.backlog == 0)
+
+        centre.stop()
+        shutil.rmtree(centre.data)
+        shutil.copytree(image, centre.data)
+        centre.start()
+        site.write(TOPIC, "C")
+
+        wait_until(lambda: "C" in centre.read(TOPIC))
+        assert centre.read(TOPIC) == "ABC"
 
 
 def test_nothing_is_sent_while_the_table_of_progress_expires(site, centre, kind):
