@@ -427,20 +427,27 @@ def test_compacted_copy_goes_on_when_the_source_has_rewritten_its_last_batch(
         assert newest_values(target.bootstrap) == newest_values(source.bootstrap) | left_here
 
 
+@pytest.mark.parametrize("is_paused", [True, False])
 def test_copy_fails_when_a_restored_source_has_other_records_in_the_same_leader_epoch(
-    tmp_path: Path, target: millstream.Cluster
+    tmp_path: Path, target: millstream.Cluster, is_paused: bool
 ) -> None:
+    """A batch of the other records begins where the copy ends, and the restore takes less time than one fetch."""
     with millstream.Cluster(directory=tmp_path / "source") as source:
-        mirrored = Mirrored(source.bootstrap, target.bootstrap)
+        mirrored, disk = Mirrored(source.bootstrap, target.bootstrap), tmp_path / "source" / "node-1"
         produce(source.bootstrap, 10)
-        save_disk(source, tmp_path / "source" / "node-1", tmp_path / "older")
+        save_disk(source, disk, tmp_path / "older")
+        produce(source.bootstrap, 10, size=20)
+        produce(source.bootstrap, 20, size=20)
+        exchange_disk(source, disk, tmp_path / "older", former=tmp_path / "other")
         produce(source.bootstrap, 10)
-        mirrored.copy("orders")
-        mirrored.pause("orders")
-        exchange_disk(source, tmp_path / "source" / "node-1", tmp_path / "older")
-        produce(source.bootstrap, 30, size=20)
+        mirrored.copy("orders", fetch_wait_max_ms="10000")
 
-        mirrored.change("resume")
+        if is_paused:
+            mirrored.pause("orders")
+        exchange_disk(source, disk, tmp_path / "other")
+        if is_paused:
+            mirrored.change("resume")
+
         mirrored.wait_for_partitions("orders", "FAILED")
         [topic] = mirrored.status().topics
         assert "the source has other records at the same offsets" in topic.reason

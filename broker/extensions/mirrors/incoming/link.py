@@ -63,9 +63,8 @@ logger = logging.getLogger(__name__)
 
 # The first pause before the source is asked again after its partition leader has changed. Later pauses grow.
 FIRST_RETRY_S = 0.05
-# The shortest time in which a source could be restored from a backup. Only after a longer interruption is the last
-# copied batch compared with the source.
-RESTORE_S_MIN = 1.0
+# If a running source moves a partition to another leader within this time, the last copied batch is not compared again.
+MOVE_S_MAX = 1.0
 READ_STATES = tuple(state for state in MirrorState if state.copies(StateKind.RECORDS))
 # Errors that mean that another broker leads the partition at the source, or will soon.
 MOVED = (
@@ -183,6 +182,7 @@ class Link:
             mirrored.is_wanted, mirrored.progress.advanced_s = state in READ_STATES, time.monotonic()
         if state not in READ_STATES:
             self._stop_reading(mirrored)
+            mirrored.progress.was_interrupted = True
         if state is MirrorState.STOPPING and not mirrored.is_stopping:
             # Reset the backoff, because stopping does not need the source and must not wait for the next retry.
             mirrored.is_stopping, mirrored.failures, mirrored.retry_at_s = True, 0, 0.0
@@ -263,7 +263,7 @@ class Link:
             return
         # After an interruption, compare the last batch too. The source may have been restored from a backup, and can
         # then use the same leader epochs for other records.
-        was_away = mirrored.was_away(self.settings.fetch_wait_max_ms / 1000 + RESTORE_S_MIN)
+        was_away = mirrored.was_away(self.settings.fetch_wait_max_ms / 1000 + MOVE_S_MAX)
         must_compare = was_away or self._states.state_of(mirrored) is MirrorState.LOG_TRUNCATION or not is_identified
         last_checksum = await mirrored.last_checksum() if must_compare else None
         await mirrored.directory_synced()
@@ -419,6 +419,7 @@ class Link:
             short_pauses.thread_ended()
         async for mirrored in in_steps([mirrored for mirrored in self._reading.values() if mirrored.reader is reader]):
             if mirrored.reader is reader:
+                mirrored.progress.was_interrupted = True
                 self._back_off(mirrored, ended.problem, soon=True)
 
     # --- work for one partition -------------------------------------------------------------------------------------

@@ -57,6 +57,8 @@ class Progress:
     source_end: int = -1
     # When the source last answered.
     answered_s: float | None = None
+    # Whether the connection to the source has ended since then, or the copy was not meant to fetch.
+    was_interrupted: bool = False
     # The last time at which the copy had all records of the source.
     complete_s: float | None = None
     # When the source first answered. Until the copy is complete, it has lacked records at least since then.
@@ -192,6 +194,7 @@ class MirroredPartition:
         """Update the progress after the batches of this answer were appended."""
         self.problem, self.failures, self.has_compared = "", 0, True
         self.progress.source_end, self.progress.answered_s = fetched.high_watermark, fetched.answered_s
+        self.progress.was_interrupted = False
         if self.progress.first_answered_s is None:
             self.progress.first_answered_s = fetched.answered_s
         if fetched.pieces or self.end_offset >= fetched.high_watermark:
@@ -232,9 +235,9 @@ class MirroredPartition:
         return time.time() - log.active.disk.modified_ms(log.active.log_path) / 1000 if log.log_end_offset else 0.0
 
     def was_away(self, seconds: float) -> bool:
-        """Whether the source has not answered for more than `seconds`, or never since this node started."""
+        """Whether the copy was interrupted, or has had no answer within `seconds` or since this node started."""
         answered_s = self.progress.answered_s
-        return answered_s is None or time.monotonic() - answered_s > seconds
+        return self.progress.was_interrupted or answered_s is None or time.monotonic() - answered_s > seconds
 
     def may_miss_tombstones(self, fetched: Fetched) -> bool:
         """Whether the copy was behind for so long that the source may have removed tombstones before they were copied.
