@@ -27,7 +27,7 @@ RUN python -m venv /opt/millstream \
     && /opt/millstream/bin/millstream --version | grep 'compiled: yes'
 
 FROM $PYTHON_IMAGE
-LABEL org.opencontainers.image.version="0.15.0-dev"
+LABEL org.opencontainers.image.version="0.15.0"
 RUN groupadd --gid 1000 millstream && useradd --uid 1000 --gid millstream --groups root --home-dir /data millstream
 COPY --from=build /opt/millstream /opt/millstream
 COPY docker/image /usr/local/bin

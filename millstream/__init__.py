@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 # Without `open`: `from millstream import *` must not replace Python's function.
 __all__ = ["AsyncBroker", "AsyncCluster", "Broker", "Cluster", "ClusterError", "open_async"]
 # scripts/write_docs.py copies it into the chart and the Dockerfile.
-__version__ = "0.15.0-dev"
+__version__ = "0.15.0"
 
 # A checkout has the subpackages beside this folder. Git for Windows and ZIP files turn the links to them into files.
 if os.path.isdir(__path__[0]) and not os.path.isdir(os.path.join(__path__[0], "protocol")):
