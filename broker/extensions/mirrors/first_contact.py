@@ -70,7 +70,7 @@ async def adopt_cluster(
     texts = dict(mirror.settings)
     if former_id := mirror.source_cluster_id:
         # Only another copy of this disk can have sent to the new target under a former name.
-        # Trusting the progress of that copy could skip records that this one has never sent.
+        # If the mirror resumed from that copy's table, it could skip records that this disk has never sent.
         texts.pop(RENAMED_FROM, None)
         logger.warning(
             "the target of the mirror %s is now cluster %s, instead of %s", mirror.name, cluster_id, former_id
